@@ -171,8 +171,11 @@ fn tls_options_without_feature_prevent_start() {
     let mut cluster = Cluster::start();
     cluster.kill(3);
     let options = ["--tls-cert", "a", "--tls-key", "b", "--tls-ca", "c"];
-    let words = "was built without TLS; build it with the feature tls, or leave --tls-cert out";
-    assert_start_fails(&mut with_credentials(&cluster, 3, &options), &[words]);
+    let words = [
+        "was built without TLS",
+        "remedy: build it with the feature tls, or leave --tls-cert out",
+    ];
+    assert_start_fails(&mut with_credentials(&cluster, 3, &options), &words);
 }
 
 #[cfg(feature = "tls")]
