@@ -6,6 +6,8 @@ use super::machines::Machines;
 fn machines_replaced_as_by_autoscaler_keep_quorum() {
     let mut machines = Machines::new();
     machines.start_three(&["--leave-on-stop"]);
+    // Seeds at which no machine runs any more would be reported as a problem.
+    machines.seeds = machines.addresses(0..6, "peer");
     for old in 0..3 {
         machines.start(old + 3, &["--leave-on-stop", "--no-bootstrap"]);
         machines.wait_until_ready(old + 3);
