@@ -19,7 +19,6 @@ use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::peer_support::PeerSupport;
 use crate::replica::large_frames::paths::LargePaths;
-use crate::replica::members::leaderless::Contacts;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::quiescence::Activity;
 use crate::replica::stored_origin::StoredOrigin;
@@ -49,7 +48,7 @@ pub(crate) struct Context {
     pub(crate) engine_status: EngineStatus,
     /// The first generation (term or ballot) that this incarnation of the node led.
     pub(crate) led: Option<Generation>,
-    /// The contacts of this member of a leaderless engine. The default with any other engine.
+    /// Keeps its default unless the engine is leaderless.
     pub(crate) contacts: Contacts,
     pub(crate) warnings: Warnings,
     /// The optional messages that each peer can decode.
@@ -71,6 +70,19 @@ pub(crate) struct Context {
 const HEADS_BYTES: usize = 4 << 10;
 /// Size in bytes of a typical frame head.
 const HEAD_BYTES: usize = 160;
+
+/// What a member of a leaderless engine concludes from the voters that it hears.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Contacts {
+    /// Whether this member reaches no quorum.
+    pub(crate) is_cut_off: bool,
+    /// Whether this member hears a voter that it has no connection to.
+    pub(crate) hears_unreachable_voter: bool,
+    /// The voter that does a leader's upkeep, as this member sees it.
+    pub(crate) coordinator: Option<NodeId>,
+    /// Whether this member is the coordinator, and the members have agreed on membership changes.
+    pub(crate) maintains_members: bool,
+}
 
 impl Context {
     pub(crate) fn new(

@@ -19,19 +19,7 @@ use consensus_api::{Engine, Event, NodeId};
 use crate::cluster_version::{ClusterVersion, unreported_version};
 use crate::message::admin_request::AdminOutcome;
 use crate::replica::Replica;
-
-/// What a member concludes from the voters that it hears.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Contacts {
-    /// Whether this member reaches no quorum.
-    pub(crate) is_cut_off: bool,
-    /// Whether this member hears a voter that it has no connection to.
-    pub(crate) hears_unreachable_voter: bool,
-    /// The voter that does a leader's upkeep, as this member sees it.
-    coordinator: Option<NodeId>,
-    /// Whether this member is the coordinator, and the members have agreed on membership changes.
-    pub(crate) maintains_members: bool,
-}
+use crate::replica::context::Contacts;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Whether the engine changes its members without a leader.

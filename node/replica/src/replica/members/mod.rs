@@ -16,7 +16,7 @@ pub(crate) mod bootstrap;
 mod changes;
 pub(crate) mod handshake;
 pub(crate) mod joining;
-pub(crate) mod leaderless;
+mod leaderless;
 pub(crate) mod readmission;
 pub(crate) mod removal;
 pub(crate) mod state_before_log;
