@@ -26,8 +26,6 @@ pub(crate) struct Acceptor {
 /// Version of the hard state encoding. Version 1 held only the promise, and version 2 added the
 /// window. Neither records the quorum sizes, so both are rejected.
 const VERSION: u8 = 3;
-/// The size of the hard state: the version, the ballot, the window and the two quorum sizes.
-const HARD_STATE_BYTES: usize = 1 + 16 + 8 + 2 * 2;
 
 impl Acceptor {
     /// Restores the acceptor from its hard state. `accepted_max`, the highest ballot in the log,
@@ -90,7 +88,7 @@ impl Acceptor {
     /// Returns the hard state: the encoding version, the promised ballot and the quorum
     /// configuration.
     pub(crate) fn encoded_promise(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(HARD_STATE_BYTES);
+        let mut out = BytesMut::new();
         VERSION.put(&mut out);
         (self.promised, self.quorum_config).put(&mut out);
         out.freeze()

@@ -14,12 +14,10 @@ pub(crate) struct HardState {
 }
 
 const VERSION: u8 = 1;
-/// The size of the encoding: the version, the term, whether there is a vote, and the candidate.
-const ENCODED_BYTES: usize = 1 + 8 + 1 + 8;
 
 impl HardState {
     pub(crate) fn encode(self) -> Bytes {
-        let mut out = BytesMut::with_capacity(ENCODED_BYTES);
+        let mut out = BytesMut::new();
         out.put_u8(VERSION);
         out.put_u64_le(self.term.0);
         out.put_u8(u8::from(self.vote.is_some()));
