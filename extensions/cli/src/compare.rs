@@ -19,13 +19,15 @@ use crate::console::print;
 use crate::options::Options;
 use crate::text::{number, printable};
 
-/// The advice that follows a divergence.
-const REMEDY: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then remove each member that is \
-                      wrong, and add it again with empty directories.\n";
-/// The advice that follows a divergence in a cluster with partitions.
-const REMEDY_FOR_PARTITIONS: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order. Then move the \
-                                     partition off each host that is wrong, with `quorate partitions move GROUP FROM TO`. Add a host \
-                                     first if all hosts have the partition.\n";
+/// The usual causes of a divergence.
+const CAUSES: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order, or a new program may \
+                      have changed the effect of a command before its version was agreed.";
+/// The repair after a divergence.
+const REMEDY: &str =
+    "Then remove each member that is wrong, and add it again with empty directories.";
+/// The repair after a divergence in a cluster with partitions.
+const REMEDY_FOR_PARTITIONS: &str = "Then move the partition off each host that is wrong, with `quorate partitions move GROUP FROM TO`. \
+                                     Add a host first if all hosts have the partition.";
 
 /// The result of comparing the replicas of a group.
 #[derive(Default)]
@@ -119,12 +121,17 @@ impl Comparison {
                 "The states of {} are equal at entry {entry}.",
                 named(all)
             )),
-            [most, others @ ..] => {
-                let others: Vec<String> = others.iter().map(|nodes| named(nodes)).collect();
-                let others = others.join(", and on ");
+            [most, other] => Some(format!(
+                "DIVERGED at entry {entry}: the state on {} differs from that on {}.",
+                named(most),
+                named(other)
+            )),
+            several => {
+                let places: Vec<String> = several.iter().map(|nodes| named(nodes)).collect();
                 Some(format!(
-                    "DIVERGED at entry {entry}: the state on {} differs from that on {others}.",
-                    named(most)
+                    "DIVERGED at entry {entry}: there are {} different states: one on {}.",
+                    several.len(),
+                    places.join("; one on ")
                 ))
             }
         };
@@ -199,11 +206,12 @@ pub(crate) async fn run(
         }
     }
     if has_diverged && !options.json {
-        print(if cluster.is_partitioned == Some(true) {
+        let remedy = if cluster.is_partitioned == Some(true) {
             REMEDY_FOR_PARTITIONS
         } else {
             REMEDY
-        })?;
+        };
+        print(&format!("{CAUSES} {remedy}\n"))?;
     }
     if has_diverged {
         return Ok(false);
@@ -324,5 +332,15 @@ mod tests {
         assert_eq!(differing(&[&[1, 2, 3]]), [0; 0]);
         assert_eq!(differing(&[&[2], &[1, 3]]), [2]);
         assert_eq!(differing(&[&[1, 2], &[3, 4]]), [1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn lines_name_each_of_three_states() {
+        assert_eq!(
+            comparison(&[&[4], &[2, 3], &[1]]).lines(),
+            [
+                "DIVERGED at entry 7: there are 3 different states: one on nodes 2, 3; one on node 1; one on node 4."
+            ]
+        );
     }
 }
