@@ -8,7 +8,7 @@ use super::counters::{Counters, Defect};
 use super::programs::on_disk;
 
 /// Returns the message of the first seed that fails.
-fn failure(service: &Service<impl StateMachine, impl StateMachine>) -> String {
+pub(super) fn failure(service: &Service<impl StateMachine, impl StateMachine>) -> String {
     let failed = (0..10).find_map(|seed| service.run_seed::<Raft>(seed, <_>::default()).err());
     let failed = failed.expect("a seed detects the defect");
     assert!(

@@ -4,6 +4,7 @@
 mod counters;
 mod flawed;
 mod generators;
+mod new_field;
 mod programs;
 mod restores;
 mod uploads;

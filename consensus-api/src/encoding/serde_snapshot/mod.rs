@@ -251,6 +251,9 @@ impl Drop for BorrowedBuffers {
 /// list, JSON and Protocol Buffers are `Json<T>` and `Protobuf<T>`: a cluster switches to JSON with
 /// `snapshot_with_serde!(0 => Self, 1 => Json<Self>)`.
 ///
+/// **Until a version is agreed, no command may change a field that the earlier format lacks.** The
+/// members are upgraded at different log positions, so their values would differ permanently.
+///
 /// ```
 /// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
 /// use serde::{Deserialize, Serialize};
@@ -259,7 +262,10 @@ impl Drop for BorrowedBuffers {
 /// #[derive(Clone, Default, Serialize, Deserialize)]
 /// struct Counter {
 ///     sum: u64,
+///     /// The number of commands since version 1 was agreed.
 ///     commands: u64,
+///     #[serde(skip)]
+///     version: u32,
 /// }
 ///
 /// /// The state of version 0.
@@ -276,7 +282,7 @@ impl Drop for BorrowedBuffers {
 ///
 /// impl From<Counter0> for Counter {
 ///     fn from(Counter0 { sum }: Counter0) -> Self {
-///         Self { sum, commands: 0 }
+///         Self { sum, ..Self::default() }
 ///     }
 /// }
 ///
@@ -286,7 +292,9 @@ impl Drop for BorrowedBuffers {
 ///
 ///     fn apply(&mut self, _at: ApplyContext, add: u64) -> u64 {
 ///         self.sum = self.sum.saturating_add(add);
-///         self.commands += 1;
+///         if self.version >= 1 {
+///             self.commands += 1;
+///         }
 ///         self.sum
 ///     }
 ///
@@ -294,8 +302,22 @@ impl Drop for BorrowedBuffers {
 ///         1
 ///     }
 ///
+///     fn version_agreed(&mut self, version: u32) {
+///         self.version = version;
+///     }
+///
 ///     snapshot_with_serde!(0 => Counter0, 1 => Self);
 /// }
+/// #
+/// # // A member that restores the old format must get the state of a member that kept running.
+/// # use quorate_consensus_api::{Index, LogTime, Snapshot};
+/// # let mut running = Counter::default();
+/// # running.apply(ApplyContext { index: Index(1), offset: 0, time: LogTime::ZERO }, 7);
+/// # let mut bytes = Vec::new();
+/// # running.snapshot_at(0).write_to(&mut bytes).unwrap();
+/// # let mut restored = Counter::default();
+/// # restored.restore_at(0, &mut &bytes[..]).unwrap();
+/// # assert_eq!((restored.sum, restored.commands), (running.sum, running.commands));
 /// ```
 #[macro_export]
 macro_rules! snapshot_with_serde {
