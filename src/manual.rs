@@ -9,6 +9,7 @@ macro_rules! pages {
 }
 
 pages! {
+    backup "backup",
     #[cfg(feature = "tls")] clients "clients",
     configuration "configuration",
     custom_parts "custom-parts",
