@@ -281,7 +281,7 @@ impl Guarded {
             Error::SqliteFailure(failure, _) => (failure, error.to_string()),
             Error::SqlInputError { error, msg, .. } => (error, msg.clone()),
             Error::Empty | Error::MultipleStatement => {
-                return rejected("the text must have exactly one statement");
+                return rejected("the text must have exactly 1 statement");
             }
             Error::InvalidParameterCount(..) => return rejected(error.to_string()),
             _ => return StatementError::Local(error),
@@ -478,6 +478,8 @@ fn is_reserved(table: &str) -> bool {
         .is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"quorate_"))
 }
 
+/// Rejects a statement. A rejected timer stores `message` in the outbox, so a message is replicated
+/// state, and may change only with the version of the state machine.
 fn rejected(message: impl Into<String>) -> StatementError {
     StatementError::Rejected(SqlError::new(message))
 }

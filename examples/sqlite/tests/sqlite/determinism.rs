@@ -64,8 +64,8 @@ async fn invalid_statement_is_rejected_and_node_continues() {
         ("SELEC 1", "syntax error"),
         ("SELECT * FROM missing", "no such table"),
         ("SELECT ?", "parameters"),
-        ("", "exactly one"),
-        ("SELECT 1; SELECT 2", "exactly one"),
+        ("", "exactly 1"),
+        ("SELECT 1; SELECT 2", "exactly 1"),
         (&"SELECT 1;".repeat(100_000), "semicolons"),
         ("INSERT INTO t VALUES ('text')", "mismatch"),
         ("SELECT abs(-9223372036854775807 - 1)", "overflow"),
@@ -530,6 +530,25 @@ fn existing_database_that_cannot_be_replicated_is_refused() {
         let error = Sqlite::open(directory.path()).err().expect(sql).to_string();
         assert!(error.contains(expected), "{sql}: {error}");
     }
+}
+
+/// A member of the last release stores this text, so any other text would diverge in an upgrade.
+#[tokio::test]
+async fn report_of_timer_with_two_statements_has_the_released_text() {
+    let single = Single::start();
+    single
+        .execute(&["INSERT INTO quorate_timers VALUES (7, -1, 'SELECT 1; SELECT 2')"])
+        .await
+        .unwrap();
+    let reports = "SELECT group_concat(body) FROM quorate_outbox";
+    eventually("the timer to fire", async || {
+        value(single.query(reports).await) != Value::Null
+    })
+    .await;
+    assert_eq!(
+        value(single.query(reports).await),
+        r#"{"timer":7,"error":"the text must have exactly 1 statement"}"#.into()
+    );
 }
 
 #[tokio::test]
