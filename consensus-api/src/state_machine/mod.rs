@@ -251,8 +251,8 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Like [`snapshot`](Self::snapshot), but in the format of the agreed `version`. Override this
-    /// method if the state's format has changed. That format must hold all of the state, so no
-    /// command may change a field of a later format until the later version is agreed.
+    /// method if the state's format has changed. While `version` is the agreed version, restoring
+    /// this snapshot must give the same state, including the fields that its format lacks.
     /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements it for serde types.
     fn snapshot_at(&self, version: u32) -> Self::Snapshot {
         let _ = version;

@@ -251,8 +251,9 @@ impl Drop for BorrowedBuffers {
 /// list, JSON and Protocol Buffers are `Json<T>` and `Protobuf<T>`: a cluster switches to JSON with
 /// `snapshot_with_serde!(0 => Self, 1 => Json<Self>)`.
 ///
-/// **Until a version is agreed, no command may change a field that the earlier format lacks.** The
-/// members are upgraded at different log positions, so their values would differ permanently.
+/// **Until a version is agreed, a conversion to the earlier format and back must give the same
+/// state.** The members convert at different log positions, so their states would otherwise diverge.
+/// That is why this counter counts no command before version 1 is agreed.
 ///
 /// ```
 /// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
