@@ -10,8 +10,8 @@ use tests::lone_node;
 use tests::virtual_clock::VirtualClock;
 use tokio::time::sleep;
 
-use super::samples;
 use super::tasks::{Command, Tasks};
+use super::{inline, samples};
 
 /// The capacity of the session table.
 const SESSIONS_MAX: u64 = 65_536;
@@ -19,7 +19,7 @@ const SESSIONS_MAX: u64 = 65_536;
 #[tokio::test(start_paused = true)]
 async fn session_metrics_follow_responses_expiry_and_eviction() {
     let builder = lone_node("tasks", Tasks::default()).clock(VirtualClock::begin());
-    let node = builder.start().unwrap();
+    let node = builder.config(inline()).start().unwrap();
     let metrics = async || {
         // A read waits for the applied index, which follows the statistics.
         node.read(|_| ()).await.unwrap();
