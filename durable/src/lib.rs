@@ -35,6 +35,7 @@
 mod error;
 #[doc(hidden)]
 pub mod internal;
+mod lock;
 mod names;
 mod reserve;
 mod space;

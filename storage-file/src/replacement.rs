@@ -12,13 +12,14 @@
 //!
 //! While `engine-change.next` exists, nothing else opens the log.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use consensus_api::StorageError;
 use consensus_api::internal::program_name;
 use durable::Access;
+use durable::internal::LockedFile;
 
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
@@ -38,7 +39,7 @@ pub struct LogReplacement {
     /// Excludes nodes, but not readers.
     _log_lock: Box<dyn Lock>,
     /// Excludes other replacements.
-    _directory_lock: File,
+    _directory_lock: LockedFile,
 }
 
 impl LogReplacement {
@@ -52,16 +53,13 @@ impl LogReplacement {
             path: directory.to_owned(),
         };
         let handle = File::open(directory).map_err(StorageError::io("cannot open", directory))?;
-        // Some file systems cannot lock a directory.
-        if let Err(TryLockError::WouldBlock) = handle.try_lock() {
-            return Err(locked());
-        }
+        let directory_lock = LockedFile::directory(handle).ok_or_else(locked)?;
         let log_lock = ReadOnlyFolder::new(directory.to_owned()).lock(LOCK);
         let log_lock = log_lock.map_err(StorageError::io("cannot lock", directory))?;
         let replacement = Self {
             directory: directory.to_owned(),
             _log_lock: log_lock.ok_or_else(locked)?,
-            _directory_lock: handle,
+            _directory_lock: directory_lock,
         };
         let resumed = remove(&replacement.new_log()).and_then(|()| replacement.move_files());
         resumed.map_err(replacement.error())?;

@@ -21,6 +21,7 @@ use consensus_api::internal::database::{ExportFn, Records};
 use consensus_api::internal::lock;
 use consensus_api::{Failure, GroupId};
 use durable::Access;
+use durable::internal::LockedFile;
 use node::{DiskError, Host, OnDisk};
 
 use crate::builder::PartitionsBuilder;
@@ -101,7 +102,7 @@ pub(crate) struct Directories<D> {
     groups: Mutex<BTreeSet<GroupId>>,
     /// Number of exports so far, which names the directory of the next export.
     exports: AtomicU64,
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl<D: DiskPartition> Directories<D> {
@@ -110,7 +111,7 @@ impl<D: DiskPartition> Directories<D> {
         let root = std::path::absolute(root)?;
         durable::create_directory(&root, Access::OwnerOnly)?;
         let lock = File::create(root.join("LOCK"))?;
-        lock.try_lock().map_err(|error| match error {
+        let lock = LockedFile::exclusive(lock).map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::other("another host uses it; stop that host"),
             TryLockError::Error(error) => error,
         })?;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use consensus_api::internal::Cancellation;
 use consensus_api::{ClusterId, Index, LogTime};
 use durable::Access;
-use durable::internal::{Claim, Purpose, SYNC_BYTES};
+use durable::internal::{Claim, LockedFile, Purpose, SYNC_BYTES};
 
 use crate::archive::base_file;
 use crate::archive::entry_file::EntryFile;
@@ -35,7 +35,7 @@ const FILE_WEIGHT_MIN: u64 = 4096;
 pub struct ArchiveWriter {
     root: PathBuf,
     id: u64,
-    _lock: File,
+    _lock: LockedFile,
 }
 
 /// The point at which an archiver continues an archive.
@@ -55,8 +55,8 @@ impl ArchiveWriter {
         let root = std::path::absolute(root).map_err(cannot("find", root))?;
         durable::create_directory(&root, Access::OwnerOnly).map_err(|error| error.to_string())?;
         let path = root.join(LOCK);
-        let mut lock = open_private(&path).map_err(cannot("open", &path))?;
-        lock.try_lock().map_err(|error| match error {
+        let lock = open_private(&path).map_err(cannot("open", &path))?;
+        let lock = LockedFile::exclusive(lock).map_err(|error| match error {
             TryLockError::WouldBlock => format!(
                 "another archiver writes to {}; stop it, or name another directory",
                 root.display()
@@ -64,7 +64,7 @@ impl ArchiveWriter {
             TryLockError::Error(error) => cannot("lock", &path)(error),
         })?;
         let writer = Self {
-            id: read_or_draw_id(&mut lock).map_err(cannot("write", &path))?,
+            id: read_or_draw_id(lock.file()).map_err(cannot("write", &path))?,
             root,
             _lock: lock,
         };
@@ -291,7 +291,7 @@ fn open_private(path: &Path) -> io::Result<File> {
 }
 
 /// Returns the ID in the lock file. Writes a new ID if the file has none.
-fn read_or_draw_id(lock: &mut File) -> io::Result<u64> {
+fn read_or_draw_id(mut lock: &File) -> io::Result<u64> {
     let mut id = [0; size_of::<u64>()];
     if lock.read_exact(&mut id).is_err() {
         getrandom::fill(&mut id).map_err(|error| io::Error::other(error.to_string()))?;

@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use consensus_api::Index;
 use durable::Access;
+use durable::internal::LockedFile;
 
 const LOCK: &str = "LOCK";
 pub(super) const DATABASE: &str = "db-";
@@ -45,7 +46,7 @@ pub(super) fn io_error<'a>(
 
 /// Creates and locks `root`, and removes the leftovers of a crash. Returns the lock, and the number
 /// of the database, if there is one.
-pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
+pub(super) fn open(root: &Path) -> io::Result<(LockedFile, Option<u64>)> {
     durable::create_directory(root, Access::OwnerOnly)?;
     let names = names_in(root)?;
     let newest = names
@@ -68,7 +69,7 @@ pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
         )));
     }
     let lock = File::create(root.join(LOCK)).map_err(io_error("create a file in", root))?;
-    lock.try_lock().map_err(|error| match error {
+    let lock = LockedFile::exclusive(lock).map_err(|error| match error {
         TryLockError::WouldBlock => io::Error::other(format!(
             "{} is in use by another process or node; stop it, or choose another directory",
             root.display()

@@ -6,7 +6,6 @@
 //! members support, as the log records it.
 
 use std::error::Error;
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -14,6 +13,7 @@ use std::sync::{Arc, Mutex};
 use consensus_api::internal::database::{FIRST_RECORD_KEY, Records, Transaction};
 use consensus_api::internal::{Cancellation, lock};
 use consensus_api::{Failure, Index};
+use durable::internal::LockedFile;
 use replica::internal::{Digesting, REPLACE_NODE};
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
@@ -52,7 +52,7 @@ pub(super) struct Store<D> {
 pub(super) struct Files<D> {
     pub(super) root: PathBuf,
     open: Box<OpenFn<D>>,
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl<D: DiskStateMachine> Store<D> {

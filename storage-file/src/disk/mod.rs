@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use durable::Access;
+use durable::internal::LockedFile;
 
 /// A directory and its files. File names contain no path separators.
 pub trait Folder: Send + Sync + 'static {
@@ -296,11 +297,7 @@ impl Folder for RealFolder {
             .create(true)
             .truncate(false)
             .open(self.path.join(name))?;
-        match file.try_lock() {
-            Ok(()) => Ok(Some(Box::new(Locked(file)))),
-            Err(fs::TryLockError::WouldBlock) => Ok(None),
-            Err(fs::TryLockError::Error(error)) => Err(error),
-        }
+        lock_unless_held(LockedFile::exclusive(file))
     }
 
     fn file_number(&self, name: &str) -> io::Result<Option<u128>> {
@@ -342,16 +339,16 @@ impl Folder for RealFolder {
     }
 }
 
-/// A locked file, unlocked on drop.
-pub(crate) struct Locked(pub(crate) fs::File);
+impl Lock for LockedFile {}
 
-impl Lock for Locked {}
-
-impl Drop for Locked {
-    /// Unlocks explicitly. Closing the file is not enough: a child process that is being spawned
-    /// inherits the descriptor and its lock.
-    fn drop(&mut self) {
-        let _ = self.0.unlock(); // an error is harmless, because the file is closed next
+/// Converts the result of an attempt to lock a file into the result of [`Folder::lock`].
+fn lock_unless_held(
+    attempt: Result<LockedFile, fs::TryLockError>,
+) -> io::Result<Option<Box<dyn Lock>>> {
+    match attempt {
+        Ok(lock) => Ok(Some(Box::new(lock))),
+        Err(fs::TryLockError::WouldBlock) => Ok(None),
+        Err(fs::TryLockError::Error(error)) => Err(error),
     }
 }
 

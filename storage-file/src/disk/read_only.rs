@@ -6,7 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::disk::{File, Folder, Lock, Locked, RealFolder, Volume};
+use durable::internal::LockedFile;
+
+use crate::disk::{File, Folder, Lock, RealFolder, Volume, lock_unless_held};
 
 /// Read-only view of a real directory. A missing directory is treated as empty, because it cannot
 /// be created.
@@ -67,11 +69,7 @@ impl Folder for ReadOnlyFolder {
             }
             opened => opened?,
         };
-        match file.try_lock_shared() {
-            Ok(()) => Ok(Some(Box::new(Locked(file)))),
-            Err(fs::TryLockError::WouldBlock) => Ok(None),
-            Err(fs::TryLockError::Error(error)) => Err(error),
-        }
+        lock_unless_held(LockedFile::shared(file))
     }
 
     fn file_number(&self, name: &str) -> io::Result<Option<u128>> {

@@ -34,11 +34,11 @@ fn open_parent_writable_but_unreadable_succeeds() {
 fn lock_inherited_by_child_is_released_on_drop() {
     let dir = tempfile::tempdir().unwrap();
     let file = fs::File::create(dir.path().join("LOCK")).unwrap();
-    file.try_lock().unwrap();
+    let locked = LockedFile::exclusive(file).unwrap();
     let directory = RealFolder::open(dir.path()).unwrap();
     assert!(directory.lock("LOCK").unwrap().is_none());
-    let inherited = file.try_clone().unwrap();
-    drop(Locked(file));
+    let inherited = locked.file().try_clone().unwrap();
+    drop(locked);
     assert!(directory.lock("LOCK").unwrap().is_some());
     drop(inherited);
 }

@@ -9,6 +9,8 @@ use std::io::{self, ErrorKind::NotADirectory, ErrorKind::NotFound};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use durable::internal::LockedFile;
+
 use crate::disk::freeing_stalls_syncs;
 
 /// Number of bytes freed between two syncs.
@@ -17,7 +19,7 @@ const STEP_BYTES: u64 = 16 << 20;
 /// A shared lock on a snapshot file. Dropping the last guard truncates the file in steps, if the
 /// file has no links left. Readers of the snapshot and an operator's hard links are therefore
 /// unaffected.
-pub(super) struct BlockGuard(File);
+pub(super) struct BlockGuard(LockedFile);
 
 impl BlockGuard {
     /// Locks the file `path`. Returns `None` if the file is missing, is at most one step long, or
@@ -35,22 +37,22 @@ impl BlockGuard {
             .write(true)
             .open(path)
             .or_else(|_| File::open(path))?;
-        file.try_lock_shared()?;
-        Ok(Some(Self(file)))
+        Ok(Some(Self(LockedFile::shared(file)?)))
     }
 
     /// Truncates the file in steps, if it has no links left and no other guard exists.
     fn free(&self) -> io::Result<()> {
-        let found = self.0.metadata()?;
+        let file = self.0.file();
+        let found = file.metadata()?;
         if found.nlink() > 0 {
             return Ok(());
         }
         // Fails while another guard exists.
-        self.0.try_lock()?;
+        file.try_lock()?;
         for step in (0..found.len().div_ceil(STEP_BYTES)).rev() {
-            self.0.set_len(step * STEP_BYTES)?;
+            file.set_len(step * STEP_BYTES)?;
             // Without a sync, the journal would collect the steps and free them together.
-            self.0.sync_data()?;
+            file.sync_data()?;
         }
         Ok(())
     }

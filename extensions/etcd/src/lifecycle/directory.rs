@@ -16,11 +16,12 @@
 //! known peers.
 
 use std::fmt::Display;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use durable::Access;
+use durable::internal::LockedFile;
 use program::Explanation;
 use quorate::storage::StoppedLog;
 
@@ -38,8 +39,7 @@ const RESTORING: &str = "restoring";
 pub struct DataDirectory {
     path: PathBuf,
     log: PathBuf,
-    /// The open directory, which holds the lock.
-    _lock: File,
+    _lock: LockedFile,
 }
 
 impl DataDirectory {
@@ -52,18 +52,18 @@ impl DataDirectory {
         durable::create_directory(path, Access::OwnerOnly).map_err(|error| error.to_string())?;
         let handle =
             File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?;
-        // Some file systems cannot lock a directory. The log has a lock of its own.
-        if let Err(TryLockError::WouldBlock) = handle.try_lock() {
+        // Where a directory cannot be locked, the lock of the log keeps a second member out.
+        let Some(lock) = LockedFile::directory(handle) else {
             let path = path.display();
             return Err(
                 Explanation::new(format!("{path} is in use by another process"))
                     .with_remedy("stop it, or choose another --data-dir"),
             );
-        }
+        };
         Ok(Self {
             path: path.to_owned(),
             log: log.to_owned(),
-            _lock: handle,
+            _lock: lock,
         })
     }
 
