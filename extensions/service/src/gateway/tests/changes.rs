@@ -82,18 +82,8 @@ async fn idle_stream_of_member_without_quorum_ends_with_error() {
     let mut lines = a.changes("").await;
     b.shutdown().await;
     c.shutdown().await;
-    let time_passes = async {
-        loop {
-            tokio::time::pause();
-            tokio::time::advance(Duration::from_secs(1)).await;
-            tokio::time::resume();
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    tokio::select! {
-        line = lines.next_event() => assert_eq!(line["error"]["code"], "no_leader"),
-        () = time_passes => {}
-    }
+    // The node measures its lag on the system's clock, so tokio's time cannot shorten this wait.
+    assert_eq!(lines.next_event().await["error"]["code"], "no_leader");
 }
 
 #[tokio::test]
