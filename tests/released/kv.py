@@ -57,7 +57,7 @@ def open_zones(kv, quorate, folder, expected):
 
 def start_local(processes, kv, folder, *flags):
     """`kv` without a subcommand, as the README starts it. Returns the process and its first port."""
-    port = free_ports(3, in_a_row=True)[0]
+    port = free_ports(3)[0]
     return processes.start(kv, "--data", folder, "--port", port, *flags), port
 
 
@@ -113,7 +113,7 @@ def members(kv, commands):
 def by_itself(kv):
     """The flags of `kv` without a subcommand, and of `kv unsafely-recover`."""
     with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
-        data, port = Path(folder) / "data", free_ports(6, in_a_row=True)[0]
+        data, port = Path(folder) / "data", free_ports(6)[0]
         three = processes.start(kv, "--data", data, "--port", port, "--sessions-port", port + 3, "--cluster", "old",
                                 "--engine", "multi-paxos", "--election-timeout-ms", 1000)
         same(["SET", "saved", "yes"], "OK", Redis(port).patiently("SET", "saved", "yes"))
