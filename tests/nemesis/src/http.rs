@@ -1,12 +1,23 @@
 //! A minimal client for HTTP/1.0, whose responses end with their connections.
 
+use std::fmt;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, ensure};
 
 use crate::workloads::store::REQUEST_TIMEOUT;
+
+/// The status of a response other than 200, as the context of an error.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Status(pub(crate) u16);
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "status {}", self.0)
+    }
+}
 
 /// Sends a request such as `GET /path` on a new connection, and returns the body of a response with
 /// the status 200. `timeout` applies to each read.
@@ -31,11 +42,11 @@ pub(crate) fn send(
             "the response is incomplete"
         );
     }
-    let status = head.split(' ').nth(1).unwrap_or_default();
-    if status != "200" {
+    let status = head.split(' ').nth(1).unwrap_or_default().parse()?;
+    if status != 200 {
         let mut error = String::new();
         response.read_to_string(&mut error)?;
-        bail!("{request}: {status} {}", error.trim_end());
+        return Err(anyhow!("{request}: {}", error.trim_end()).context(Status(status)));
     }
     Ok(response)
 }

@@ -1,6 +1,7 @@
 //! [`Sqlite`]: `examples/sqlite`, whose state is on disk, through the exactly-once client of the
 //! library.
 
+mod feed;
 mod files;
 mod orders;
 mod webhook;

@@ -1,20 +1,18 @@
 //! [`Orders`]: transactions with side effects. Each order must fire its timer once, reach the
 //! webhook, and appear in the change feed.
 
-use std::io::Read;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use consensus_api::internal::lock;
 use replicated_sqlite::{Command, Statement, Value};
 
+use super::feed::Feed;
 use super::webhook::Webhook;
-use super::{Connector, FEED_PORT, Session, files};
-use crate::cluster::{Cluster, TIMEOUT, address};
-use crate::http;
+use super::{Connector, Session, files};
+use crate::cluster::{Cluster, TIMEOUT};
 use crate::systems::random_member;
-use crate::workloads::store::REQUEST_TIMEOUT;
 use crate::workloads::{Client, Successes, Workload};
 
 const WRITERS: usize = 2;
@@ -34,7 +32,7 @@ pub(super) const SCHEMA: [&str; 3] = [
 ];
 /// With `ROLLBACK`, an invalid number makes SQLite undo the whole batch, which includes the
 /// transactions of other clients.
-const INSERT: &str = "INSERT OR ROLLBACK INTO orders (number) VALUES (?)";
+pub(super) const INSERT: &str = "INSERT OR ROLLBACK INTO orders (number) VALUES (?)";
 
 pub(super) struct Orders<'a> {
     connector: Arc<Connector<'a>>,
@@ -45,42 +43,9 @@ pub(super) struct Orders<'a> {
     successes: Successes,
 }
 
-/// The state of the consumer of the change feed.
-struct Feed {
-    position: String,
-    /// The numbers of the orders before `position`.
-    numbers: Vec<i64>,
-}
-
-impl Feed {
-    /// Reads the next page from a member.
-    fn read_page(&mut self, member: u64) -> Result<()> {
-        let request = format!("GET /changes/{}", self.position);
-        let mut page = String::new();
-        http::send(address(member, FEED_PORT), &request, "", REQUEST_TIMEOUT)?
-            .read_to_string(&mut page)?;
-        let page: serde_json::Value = serde_json::from_str(&page)?;
-        page["next"]
-            .as_str()
-            .context("the page has no position")?
-            .clone_into(&mut self.position);
-        let statements = page["changes"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(|it| &it["statements"][0]);
-        self.numbers.extend(
-            statements
-                .filter(|it| it[0] == INSERT)
-                .filter_map(|it| it[1].as_i64()),
-        );
-        Ok(())
-    }
-}
-
 impl Session<'_> {
     /// Returns the values that a query selects.
-    fn select(&self, sql: &str) -> Result<Vec<Value>> {
+    pub(super) fn select(&self, sql: &str) -> Result<Vec<Value>> {
         let results = self
             .runtime
             .block_on(self.client.query(&vec![Statement::new(sql)]))??;
@@ -133,28 +98,15 @@ fn expect_same(subject: &str, found: &[i64], expected: &[i64]) -> Result<()> {
 impl<'a> Orders<'a> {
     /// Starts the receiver of the webhook. The tables must exist.
     pub(super) fn start(connector: Arc<Connector<'a>>) -> Result<Self> {
-        let select = || {
-            connector
-                .session(1, None)?
-                .select("SELECT next FROM quorate_feed")
-        };
-        let Some(Value::Text(position)) = connector
+        let feed = connector
             .cluster
-            .retry("the start of the feed", select)?
-            .pop()
-        else {
-            bail!("the feed has no position");
-        };
-        let feed = Mutex::new(Feed {
-            position,
-            numbers: Vec::new(),
-        });
+            .retry("the start of the feed", || Feed::read_state(&connector))?;
         let webhook = Webhook::start()?;
         Ok(Self {
             connector,
             webhook,
             counts: Default::default(),
-            feed,
+            feed: Mutex::new(feed),
             successes: Successes::default(),
         })
     }
@@ -215,7 +167,7 @@ impl Workload for Orders<'_> {
         }
         while client.pace() {
             let member = random_member(client.cluster, &mut client.random)?;
-            if let Err(error) = lock(&self.feed).read_page(member) {
+            if let Err(error) = lock(&self.feed).advance(&self.connector, member) {
                 client
                     .cluster
                     .log(format_args!("the feed at member {member}: {error:#}"));
@@ -234,7 +186,7 @@ impl Workload for Orders<'_> {
         let mut members = cluster.members();
         cluster.retry("the next page of the feed", || {
             members.rotate_left(1);
-            lock(&self.feed).read_page(members[0])
+            lock(&self.feed).advance(&self.connector, members[0])
         })
     }
 
@@ -265,10 +217,11 @@ impl Workload for Orders<'_> {
         cluster.retry("the end of the feed", || {
             members.rotate_left(1);
             if feed.numbers.last() != committed.last() {
-                feed.read_page(members[0])?;
+                feed.advance(&self.connector, members[0])?;
             }
             expect_same("the feed", &feed.numbers, &committed)
         })?;
+        feed.check_gaps()?;
         files::check(cluster)?;
         cluster.announce(format_args!(
             "{} orders have had their effects; the databases are equal",
