@@ -12,10 +12,12 @@ use metrics::{
     set_default_local_recorder,
 };
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-use quorate::NodeConfig;
-use quorate::config::ApplyOn;
 use tests::{ClusterSetup, lone_node, selected};
-use tests::{stop, sum::Sum, virtual_clock::VirtualClock};
+use tests::{
+    stop,
+    sum::Sum,
+    virtual_clock::{VirtualClock, inline_config},
+};
 use tokio::time::sleep;
 
 /// Returns the metric names in `docs/metrics.md`: those that an exporter always has, and those
@@ -165,10 +167,7 @@ async fn idle_node_refreshes_every_counter() {
     let recorder = RefreshRecorder::default();
     let _recorder = set_default_local_recorder(&recorder);
     let node = lone_node("quiet", Sum::default()).clock(VirtualClock::begin());
-    let node = node
-        .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)))
-        .start()
-        .unwrap();
+    let node = node.config(inline_config()).start().unwrap();
     for _ in 0..MINUTES {
         sleep(Duration::from_secs(61)).await;
         node.read(|_| ()).await.unwrap();

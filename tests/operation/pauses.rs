@@ -6,17 +6,16 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use quorate::config::ApplyOn;
 use quorate::engine::Time;
 use quorate::health::ProblemKind;
 use quorate::machine::LogTime;
 use quorate::transport::{Clock, Timer};
-use quorate::{Node, NodeConfig};
+use quorate::Node;
 use tests::ClusterSetup;
 use tests::links::Links;
 use tests::selected::Selected;
 use tests::sum::Sum;
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tests::wait::eventually;
 use tokio::time::sleep;
 
@@ -72,8 +71,7 @@ impl Timer for PausingTimer {
 
 /// Starts three nodes with their clocks. The timeouts are so long that no pause causes an election.
 fn start(round_trip: Duration) -> [(Node<Sum>, PausingClock); 3] {
-    let config = NodeConfig::default()
-        .apply_on(Some(ApplyOn::Inline))
+    let config = inline_config()
         .heartbeat(Duration::from_millis(500))
         .election_timeout_min(Duration::from_secs(30))
         .election_timeout_max(Duration::from_secs(60))

@@ -21,7 +21,7 @@ use tests::faulty_log::{DiskFaults, FaultyLog};
 use tests::links::{LinkedTransport, Links};
 use tests::selected::{self, Selected};
 use tests::sum::Sum;
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tests::wait::eventually;
 use tests::{ClusterSetup, lone_node};
 use tokio::time::{Instant, Sleep, sleep, timeout};
@@ -116,10 +116,6 @@ struct Cluster {
     disks: Arc<DiskFaults>,
 }
 
-fn inline() -> NodeConfig {
-    NodeConfig::default().apply_on(Some(ApplyOn::Inline))
-}
-
 impl Cluster {
     async fn start(config: NodeConfig, round_trip: Duration) -> Self {
         println!("engine {}", selected::name());
@@ -173,7 +169,7 @@ async fn stall(disk: &DiskFaults) {
 
 #[tokio::test(start_paused = true)]
 async fn paused_members_delay_forward_or_quorum() {
-    let cluster = Cluster::start(inline(), Duration::ZERO).await;
+    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
     for (node, stage) in cluster.callers() {
         cluster.pause_all_but(node);
         let line = explain(node.propose(1)).await;
@@ -198,7 +194,7 @@ async fn paused_members_delay_forward_or_quorum() {
 
 #[tokio::test(start_paused = true)]
 async fn stalled_disks_delay_sync() {
-    let cluster = Cluster::start(inline(), Duration::ZERO).await;
+    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
     for (node, _) in cluster.callers() {
         let line = explain(async { tokio::join!(stall(&cluster.disks), node.propose(1)) }).await;
         assert_spent_in(&line, "sync", FAULT);
@@ -208,7 +204,11 @@ async fn stalled_disks_delay_sync() {
 #[tokio::test(start_paused = true)]
 async fn slow_network_delays_forward_and_quorum() {
     let round_trip = Duration::from_millis(200);
-    let cluster = Cluster::start(inline().request_latency_max(round_trip / 2), round_trip).await;
+    let cluster = Cluster::start(
+        inline_config().request_latency_max(round_trip / 2),
+        round_trip,
+    )
+    .await;
     for (node, stage) in cluster.callers() {
         let line = explain(node.propose(1)).await;
         assert_spent_in(&line, stage, round_trip);
@@ -222,7 +222,9 @@ async fn slow_network_delays_forward_and_quorum() {
 #[tokio::test(start_paused = true)]
 async fn wait_for_request_budget_delays_queue() {
     let round_trip = Duration::from_millis(300);
-    let config = inline().request_bytes_max(100).command_bytes_max(100);
+    let config = inline_config()
+        .request_bytes_max(100)
+        .command_bytes_max(100);
     let cluster = Cluster::start(config, round_trip).await;
     let line = explain(join_all([1, 2].map(|add| cluster.leader.propose(add)))).await;
     assert_spent_in(&line, "queue", round_trip);
@@ -232,7 +234,7 @@ async fn wait_for_request_budget_delays_queue() {
 #[tokio::test(start_paused = true)]
 async fn request_that_times_out_is_logged_with_error_and_last_stage() {
     for position in 0..2 {
-        let cluster = Cluster::start(inline(), Duration::ZERO).await;
+        let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
         let (node, stage) = cluster.callers()[position];
         let deadline = node.request_timeout();
         let assert_failed_in = |line: Line, stage| {
@@ -250,7 +252,7 @@ async fn request_that_times_out_is_logged_with_error_and_last_stage() {
 
 #[tokio::test(start_paused = true)]
 async fn request_whose_caller_gave_up_is_logged_when_it_ends() {
-    let cluster = Cluster::start(inline(), Duration::ZERO).await;
+    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
     let node = &cluster.leader;
     cluster.pause_all_but(node);
     let lines = slow_lines(async {
@@ -275,7 +277,7 @@ async fn sample<S: StateMachine>(node: &Node<S>, name: &str, suffix: &str) -> f6
 
 #[tokio::test(start_paused = true)]
 async fn many_slow_requests_get_one_line_and_all_are_in_histograms() {
-    let cluster = Cluster::start(inline(), Duration::ZERO).await;
+    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
     let node = &cluster.follower;
     assert!(slow_lines(node.propose(1)).await.is_empty());
     cluster.pause_all_but(node);
@@ -451,7 +453,7 @@ async fn requests_through_client_port_are_logged() {
 
 #[tokio::test(start_paused = true)]
 async fn groups_of_a_host_share_the_rate_limit() {
-    let setup = ClusterSetup::<Selected>::new("shop", [1]).config(inline());
+    let setup = ClusterSetup::<Selected>::new("shop", [1]).config(inline_config());
     let host = setup.for_hosts().host_builder(1);
     let host = host.clock(VirtualClock::begin()).start().unwrap();
     let groups = [7, 8].map(|group| host.group(group, [1], Sum(0)).start().unwrap());

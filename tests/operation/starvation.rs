@@ -6,14 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all, try_join_all};
-use quorate::config::ApplyOn;
 use quorate::runtime::EngineChoice;
 use quorate::{Node, NodeConfig, ReadLevel, StateMachine};
 use tests::jobs::{Command, Jobs};
 use tests::links::Links;
 use tests::selected::Selected;
 use tests::sum::Sum;
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tests::wait::eventually;
 use tests::{ClusterSetup, NodeBuilder};
 use tokio::sync::mpsc::unbounded_channel;
@@ -23,9 +22,7 @@ type Builder<S, E> = NodeBuilder<S, E, quorate::local::MemoryLog, tests::links::
 
 /// Returns options with a request budget of seven small commands, and an entry for each command.
 fn config() -> NodeConfig {
-    NodeConfig::default()
-        // Virtual time would advance while the runtime waits for a thread.
-        .apply_on(Some(ApplyOn::Inline))
+    inline_config()
         .request_timeout(Duration::from_secs(30))
         .request_bytes_max(1 << 10)
         .command_bytes_max(1 << 10)

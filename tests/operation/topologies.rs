@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use quorate::config::ApplyOn;
 use quorate::health::{Health, ProblemKind};
-use quorate::{Node, NodeConfig};
+use quorate::Node;
 use tests::ClusterSetup;
 use tests::links::Links;
 use tests::selected::{self, Selected};
 use tests::sum::Sum;
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tokio::time::sleep;
 
 /// Time in which every election that is possible has ended.
@@ -28,9 +27,7 @@ impl Topology {
         let clock = VirtualClock::begin();
         let setup = ClusterSetup::<Selected>::new("links", 1..=size);
         let start = |id| {
-            let config = NodeConfig::default()
-                .apply_on(Some(ApplyOn::Inline))
-                .seed(Some(id));
+            let config = inline_config().seed(Some(id));
             setup
                 .builder(id, Sum(0))
                 .transport(links.transport(id))
@@ -265,7 +262,7 @@ async fn flexible_quorums_tolerate_failures_beyond_larger_quorum_only() {
         .phase_1_quorum(Some(4))
         .phase_2_quorum(Some(2));
     let setup = ClusterSetup::<quorate::MultiPaxos>::new("links", 1..=5)
-        .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)))
+        .config(inline_config())
         .transports(move |id| links.transport(id));
     let nodes = [1, 2, 3, 4, 5].map(|id| {
         setup

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quorate::NodeConfig;
+use quorate::config::ApplyOn;
 use quorate::engine::Time;
 use quorate::machine::LogTime;
 use quorate::transport::{Clock, Timer};
@@ -18,6 +20,12 @@ use tokio::time::{Instant, Sleep, sleep_until};
 /// The limit on clock reads. The busiest tested cluster needs fewer: it has a heartbeat of 1 ms
 /// while another option makes it wait.
 const READS_MAX: u64 = 20_000_000;
+
+/// Returns the default options, except that the state machine stays on the node's task. Virtual time
+/// does not wait for a thread, and by default a pause of the process can move the state machine to one.
+pub fn inline_config() -> NodeConfig {
+    NodeConfig::default().apply_on(Some(ApplyOn::Inline))
+}
 
 /// A [`Clock`] that reads the runtime's time. Paused time jumps ahead whenever all tasks are idle.
 #[derive(Clone)]

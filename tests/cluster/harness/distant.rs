@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use quorate::NodeConfig;
-use quorate::config::ApplyOn;
 use quorate::engine::Engine;
 use tests::TestCluster;
 use tests::links::Links;
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tokio::time::sleep;
 
 use super::ledger::{Ledger, ledgers, number};
@@ -20,10 +18,7 @@ pub(crate) async fn distant_cluster<E: Engine>(
     options: E::Options,
 ) -> (TestCluster<Ledger>, Links) {
     let network = Links::with_round_trip(members, round_trip);
-    // Virtual time would advance while the runtime waits for a thread.
-    let config = NodeConfig::default()
-        .apply_on(Some(ApplyOn::Inline))
-        .request_timeout(Duration::from_secs(30));
+    let config = inline_config().request_timeout(Duration::from_secs(30));
     let shared = network.clone();
     let setup = ledgers::<E>(1..=members)
         .config(config)

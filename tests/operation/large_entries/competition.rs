@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::thin_links::{LARGE, cluster};
 use super::{
-    IDS, Sizes, command, config, problem, settle, sizes, start_group, start_host, start_node,
+    IDS, Sizes, command, inline_config, problem, settle, sizes, start_group, start_host, start_node,
 };
 
 /// Proposes small commands through `node` for 4 s, and returns their number.
@@ -51,7 +51,7 @@ async fn large_command_among_small_commands_commits() {
 #[tokio::test(start_paused = true)]
 async fn large_command_among_small_commands_on_hosts_commits() {
     let network = ThinNetwork::new(3, 24);
-    let hosts = IDS.map(|id| start_host(id, config(), network.transport(id)));
+    let hosts = IDS.map(|id| start_host(id, inline_config(), network.transport(id)));
     let nodes = start_group(&hosts, 1);
     settle(&nodes).await;
     assert_all_commit(&nodes).await;
@@ -63,7 +63,7 @@ async fn large_command_among_small_commands_on_one_connection_commits() {
     let nodes = IDS.map(|id| {
         // This wrapper does not forward `send_large`.
         let transport = Watched(network.transport(id), |_, _: &_| {});
-        start_node(id, config(), MemoryLog::new(), transport)
+        start_node(id, inline_config(), MemoryLog::new(), transport)
     });
     settle(&nodes).await;
     assert_all_commit(&nodes).await;

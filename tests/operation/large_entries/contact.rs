@@ -14,7 +14,9 @@ use tests::watched::Watched;
 use tokio::time::sleep;
 
 use super::thin_links::{LARGE, cluster};
-use super::{IDS, Sizes, command, config, settle, sizes, start_group, start_host, start_node};
+use super::{
+    IDS, Sizes, command, inline_config, settle, sizes, start_group, start_host, start_node,
+};
 
 /// Returns a transport that sends large frames on the connection of heartbeats.
 fn one_connection(network: &ThinNetwork, id: u64) -> impl Transport {
@@ -56,8 +58,14 @@ async fn large_frame_before_heartbeats_causes_no_election() {
         return;
     }
     let network = ThinNetwork::new(3, 24);
-    let nodes =
-        IDS.map(|id| start_node(id, config(), MemoryLog::new(), one_connection(&network, id)));
+    let nodes = IDS.map(|id| {
+        start_node(
+            id,
+            inline_config(),
+            MemoryLog::new(),
+            one_connection(&network, id),
+        )
+    });
     settle(&nodes).await;
     assert_keeps_leader(&nodes, write(&nodes[0], 1, LARGE)).await;
     assert_eq!(sizes(&nodes[2]).await, Ok(vec![LARGE]));
@@ -82,7 +90,7 @@ async fn deep_queue_between_hosts_causes_no_election_in_any_group() {
         return;
     }
     let network = ThinNetwork::new(3, 10);
-    let hosts = IDS.map(|id| start_host(id, config(), network.transport(id)));
+    let hosts = IDS.map(|id| start_host(id, inline_config(), network.transport(id)));
     let [busy, quiescent] = [1, 2].map(|group| start_group(&hosts, group));
     settle(&busy).await;
     settle(&quiescent).await;
@@ -98,7 +106,8 @@ async fn leader_that_only_trickles_bytes_is_replaced() {
         return;
     }
     let links = Links::new(3);
-    let nodes = IDS.map(|id| start_node(id, config(), MemoryLog::new(), links.transport(id)));
+    let nodes =
+        IDS.map(|id| start_node(id, inline_config(), MemoryLog::new(), links.transport(id)));
     settle(&nodes).await;
     let leader = NodeId(1);
     links.cut_off(leader);

@@ -16,8 +16,8 @@ use tokio::time::sleep;
 
 use super::restricted::Restricted;
 use super::{
-    IDS, Sizes, command, config, problem, settle, sizes, start_group, start_host, start_node,
-    transfer_leadership,
+    IDS, Sizes, command, inline_config, problem, settle, sizes, start_group, start_host,
+    start_node, transfer_leadership,
 };
 
 /// The size of a command that fits into the frames of all members except member 1.
@@ -29,7 +29,7 @@ const fn frame_bytes_max(id: u64) -> usize {
 
 /// Returns options that allow the largest command that fits into a frame of member `id`.
 fn config_of(id: u64) -> NodeConfig {
-    config().command_bytes_max(frame_bytes_max(id) - 1024 - 14)
+    inline_config().command_bytes_max(frame_bytes_max(id) - 1024 - 14)
 }
 
 fn restricted(network: &LocalNetwork, id: u64) -> Restricted {
@@ -141,7 +141,8 @@ async fn unsendable_entry_is_problem_of_sender_until_it_is_sent() {
 async fn commit_index_behind_log_is_problem_until_it_moves() {
     let kind = ProblemKind::CommitStalled;
     let links = Links::new(3);
-    let nodes = IDS.map(|id| start_node(id, config(), MemoryLog::new(), links.transport(id)));
+    let nodes =
+        IDS.map(|id| start_node(id, inline_config(), MemoryLog::new(), links.transport(id)));
     settle(&nodes).await;
     links.filter(2, 1 << 20);
     links.filter(3, 1 << 20);

@@ -8,7 +8,6 @@ mod thin_links;
 
 use std::time::Duration;
 
-use quorate::config::ApplyOn;
 use quorate::health::{Problem, ProblemKind};
 use quorate::machine::Raw;
 use quorate::storage::LogStorage;
@@ -17,7 +16,7 @@ use quorate::{ApplyContext, Host, Node, NodeConfig, NodeId, StateMachine, snapsh
 use serde::{Deserialize, Serialize};
 use tests::ClusterSetup;
 use tests::selected::{self, Selected};
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tests::wait::eventually;
 use tokio::time::sleep;
 
@@ -40,11 +39,6 @@ impl StateMachine for Sizes {
 
 fn command(bytes: usize) -> Raw {
     Raw(vec![7; bytes].into())
-}
-
-/// Returns the default options, except that virtual time never waits for a thread.
-fn config() -> NodeConfig {
-    NodeConfig::default().apply_on(Some(ApplyOn::Inline))
 }
 
 fn setup() -> ClusterSetup<Selected> {

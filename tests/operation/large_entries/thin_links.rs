@@ -13,13 +13,16 @@ use tests::selected;
 use tests::thin_network::ThinNetwork;
 use tokio::time::sleep;
 
-use super::{IDS, Sizes, command, config, settle, sizes, start_group, start_host, start_node};
+use super::{
+    IDS, Sizes, command, inline_config, settle, sizes, start_group, start_host, start_node,
+};
 
 /// The size of a command that takes 2.3 s at 24 Mbit/s.
 pub(super) const LARGE: usize = 7_000_000;
 
 pub(super) async fn cluster(network: &ThinNetwork) -> [Node<Sizes>; 3] {
-    let nodes = IDS.map(|id| start_node(id, config(), MemoryLog::new(), network.transport(id)));
+    let nodes =
+        IDS.map(|id| start_node(id, inline_config(), MemoryLog::new(), network.transport(id)));
     settle(&nodes).await;
     nodes
 }
@@ -59,7 +62,7 @@ async fn large_command_on_thin_link_commits_without_election() {
 #[tokio::test(start_paused = true)]
 async fn large_command_between_hosts_commits_without_election() {
     let network = ThinNetwork::new(3, 24);
-    let hosts = IDS.map(|id| start_host(id, config(), network.transport(id)));
+    let hosts = IDS.map(|id| start_host(id, inline_config(), network.transport(id)));
     let nodes = start_group(&hosts, 1);
     settle(&nodes).await;
     assert_commits(&network, &nodes, LARGE).await;
@@ -68,7 +71,7 @@ async fn large_command_between_hosts_commits_without_election() {
 #[tokio::test(start_paused = true)]
 async fn large_entry_in_transit_blocks_no_other_group() {
     let network = ThinNetwork::new(3, 24);
-    let hosts = IDS.map(|id| start_host(id, config(), network.transport(id)));
+    let hosts = IDS.map(|id| start_host(id, inline_config(), network.transport(id)));
     let [busy, other] = [1, 2].map(|group| start_group(&hosts, group));
     settle(&busy).await;
     settle(&other).await;
@@ -104,7 +107,7 @@ async fn large_entry_that_waits_for_disk_is_not_sent_again() {
     let faults = IDS.map(|_| Arc::new(DiskFaults::default()));
     let nodes = IDS.map(|id| {
         let log = FaultyLog(MemoryLog::new(), faults[id as usize - 1].clone());
-        start_node(id, config(), log, network.transport(id))
+        start_node(id, inline_config(), log, network.transport(id))
     });
     settle(&nodes).await;
     // Leaderless Paxos then needs no promise, which would wait for the disks.

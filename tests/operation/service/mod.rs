@@ -10,13 +10,12 @@ mod timers;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::config::ApplyOn;
 use quorate::disk::OnDisk;
 use quorate::health::{Problem, ProblemKind};
 use quorate::{Host, Node, NodeConfig, StateMachine};
 use tests::links::Links;
 use tests::selected::Selected;
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tests::wait::eventually;
 use tests::{ClusterSetup, lone_node};
 
@@ -25,17 +24,11 @@ use tasks::{DiskTasks, Tasks};
 /// The round trip between members. Without it, a timer in a loop would stop virtual time.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
-/// Returns the options for virtual time, which does not wait for threads. By default, a pause of the
-/// process during a batch moves the state machine to a thread.
-fn inline() -> NodeConfig {
-    NodeConfig::default().apply_on(Some(ApplyOn::Inline))
-}
-
 /// Starts three nodes in virtual time, and waits until they serve.
 async fn start_nodes() -> ([Node<Tasks>; 3], Links) {
     let links = Links::with_round_trip(3, ROUND_TRIP);
     let clock = VirtualClock::begin();
-    let setup = ClusterSetup::<Selected>::new("tasks", 1..=3).config(inline());
+    let setup = ClusterSetup::<Selected>::new("tasks", 1..=3).config(inline_config());
     let nodes = [1, 2, 3].map(|id| {
         let builder = setup.builder(id, Tasks::default()).clock(clock.clone());
         builder.transport(links.transport(id)).start().unwrap()
@@ -49,7 +42,7 @@ fn start_hosts() -> [Host<Selected>; 3] {
     let links = Links::with_round_trip(3, ROUND_TRIP);
     let clock = VirtualClock::begin();
     let setup = ClusterSetup::<Selected>::new("tasks", 1..=3)
-        .config(inline())
+        .config(inline_config())
         .for_hosts();
     [1, 2, 3].map(|id| {
         let builder = setup.host_builder(id).clock(clock.clone());

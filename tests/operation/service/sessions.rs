@@ -7,11 +7,11 @@ use futures::future::join_all;
 use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
 use tests::lone_node;
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tokio::time::sleep;
 
+use super::samples;
 use super::tasks::{Command, Tasks};
-use super::{inline, samples};
 
 /// The capacity of the session table.
 const SESSIONS_MAX: u64 = 65_536;
@@ -19,7 +19,7 @@ const SESSIONS_MAX: u64 = 65_536;
 #[tokio::test(start_paused = true)]
 async fn session_metrics_follow_responses_expiry_and_eviction() {
     let builder = lone_node("tasks", Tasks::default()).clock(VirtualClock::begin());
-    let node = builder.config(inline()).start().unwrap();
+    let node = builder.config(inline_config()).start().unwrap();
     let metrics = async || {
         // A read waits for the applied index, which follows the statistics.
         node.read(|_| ()).await.unwrap();

@@ -6,7 +6,6 @@ use std::time::Duration;
 use coordination::{Done, LeaseId};
 use futures::{StreamExt, stream};
 use prost::Message;
-use quorate::config::ApplyOn;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{Node, NodeConfig, Raft};
 use quorate_etcd::wire::v3electionpb::LeaderRequest;
@@ -15,7 +14,7 @@ use quorate_etcd::wire::{
     LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchRequest,
 };
 use quorate_etcd::{Server, ServerConfig, State};
-use tests::virtual_clock::VirtualClock;
+use tests::virtual_clock::{VirtualClock, inline_config};
 use tests::wait::eventually;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -221,7 +220,7 @@ fn start_in_virtual_time(network: &LocalNetwork) -> [Node<State>; 3] {
         let watches = state.watches();
         let node = Node::builder("calls", id, 1..=3_u64, state)
             .engine::<Raft>()
-            .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)))
+            .config(inline_config())
             .storage(MemoryLog::new())
             .transport(network.transport(id))
             .clock(clock.clone())
