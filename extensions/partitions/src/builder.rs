@@ -203,6 +203,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             statistics,
             partition_type: partition_type::<S>(),
             disk: factory.host_disk(),
+            lock_release: factory.lock_release(),
             start_map: start_map(host.clone(), configure_map),
             shards: Box::new(TypedShards {
                 host,

@@ -25,6 +25,7 @@ use durable::internal::LockedFile;
 use node::{DiskError, Host, OnDisk};
 
 use crate::builder::PartitionsBuilder;
+use crate::directory_lock::DirectoryLock;
 use crate::disk_partition::{DiskPartition, Page};
 use crate::handle::Partitions;
 use crate::host_disk::{GROUP, HostDisk, SCRATCH};
@@ -73,7 +74,8 @@ impl<D: DiskPartition> Partitions<OnDisk<D>> {
     /// timers of the lower half.
     ///
     /// # Errors
-    /// An error of the file system. Also fails if another host uses `directory`.
+    /// An error of the file system. Also fails if another host uses `directory`. To open it again in
+    /// the same process, first await [`shutdown`](Self::shutdown).
     pub fn open_on_disk<H: 'static, E: 'static>(
         host: &Host<H, E>,
         directory: impl AsRef<Path>,
@@ -102,7 +104,7 @@ pub(crate) struct Directories<D> {
     groups: Mutex<BTreeSet<GroupId>>,
     /// Number of exports so far, which names the directory of the next export.
     exports: AtomicU64,
-    _lock: LockedFile,
+    lock: DirectoryLock,
 }
 
 impl<D: DiskPartition> Directories<D> {
@@ -134,7 +136,7 @@ impl<D: DiskPartition> Directories<D> {
             open,
             groups: Mutex::new(groups),
             exports: AtomicU64::new(0),
-            _lock: lock,
+            lock: DirectoryLock::new(lock),
         })
     }
 
@@ -179,6 +181,10 @@ impl<D: DiskPartition> Directories<D> {
 impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
     fn host_disk(&self) -> &HostDisk {
         &self.disk
+    }
+
+    fn lock(&self) -> &DirectoryLock {
+        &self.lock
     }
 
     fn open(&self, group: GroupId, has_log: bool) -> Result<OnDisk<D>, Failure> {
@@ -230,6 +236,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         range: KeyRange,
         bytes_max: usize,
     ) -> Result<(Spool, u32), Failure> {
+        let _share = self.lock.share()?;
         // Claim the space of the pages first, so that no export is made in vain.
         let mut claim = self.disk.claim_copy_of(state)?;
         let number = self.exports.fetch_add(1, Ordering::Relaxed);
@@ -246,6 +253,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
                 .map_err(Failure::from)
                 .transpose()?;
             Some(page.and_then(|page| {
+                self.lock.share()?; // a shutdown must not wait for the remaining pages
                 claim.spend(page.command.len() as u64)?;
                 rest = page.next.map(|start| KeyRange {
                     start,

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;
 use crate::context::HostContext;
+use crate::directory_lock::LockRelease;
 use crate::erased::PartitionType;
 use crate::gossip::Gossip;
 use crate::handle::{AnyPartitions, Partitions, listener_factory};
@@ -48,6 +49,7 @@ pub(crate) struct Launch {
     pub(crate) statistics: Statistics,
     pub(crate) partition_type: &'static dyn PartitionType,
     pub(crate) disk: Option<HostDisk>,
+    pub(crate) lock_release: Option<LockRelease>,
     pub(crate) start_map: StartMap,
     pub(crate) shards: Box<dyn Shards>,
 }
@@ -63,6 +65,7 @@ impl Launch {
             statistics,
             partition_type,
             disk,
+            lock_release,
             start_map,
             shards,
         } = self;
@@ -127,6 +130,11 @@ impl Launch {
             runtime.spawn(report_lost_logs(router.clone())),
             runtime.spawn(driver::run(router.clone())),
         ];
-        Ok(Partitions::new(router, listener_factory, tasks))
+        Ok(Partitions::new(
+            router,
+            listener_factory,
+            tasks,
+            lock_release,
+        ))
     }
 }

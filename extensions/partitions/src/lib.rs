@@ -46,6 +46,7 @@ mod compat;
 mod config;
 mod context;
 mod directories;
+mod directory_lock;
 mod disk_partition;
 mod erased;
 mod error;

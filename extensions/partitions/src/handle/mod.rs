@@ -21,6 +21,7 @@ use node::internal::Erased;
 use tokio::task::JoinHandle;
 
 use crate::context::HostContext;
+use crate::directory_lock::LockRelease;
 use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
@@ -57,6 +58,7 @@ struct Running {
     listener_factory: ListenerFactory,
     router: Arc<Router>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
+    lock_release: Option<LockRelease>,
 }
 
 impl Running {
@@ -80,12 +82,14 @@ impl<S: Partition> Partitions<S> {
         router: Arc<Router>,
         listener_factory: ListenerFactory,
         tasks: Vec<JoinHandle<()>>,
+        lock_release: Option<LockRelease>,
     ) -> Self {
         Self {
             running: Arc::new(Running {
                 listener_factory,
                 router,
                 tasks: Mutex::new(tasks),
+                lock_release,
             }),
             machine: PhantomData,
         }
@@ -216,7 +220,8 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be
-    /// opened on it again.
+    /// opened on it again. With states on disk, this also waits for a database that is being opened
+    /// or removed, and for the current page of an export.
     pub async fn shutdown(&self) {
         let context = self.context();
         join_all(self.running.abort()).await;
@@ -224,6 +229,9 @@ impl<S: Partition> Partitions<S> {
         let replicas = mem::take(&mut *context.replicas_mut());
         join_all(replicas.values().map(|replica| replica.shutdown())).await;
         context.map_replica().shutdown().await;
+        if let Some(lock) = &self.running.lock_release {
+            lock.release().await;
+        }
     }
 
     async fn route_query(

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use consensus_api::internal::database::{ExportFn, Records};
 use consensus_api::{Failure, GroupId, StateMachine};
 
+use crate::directory_lock::DirectoryLock;
 use crate::host_disk::HostDisk;
 use crate::image::Spool;
 use crate::key::{Key, KeyRange};
@@ -23,6 +24,9 @@ pub(crate) type Empty<S> = Arc<dyn Fn() -> S + Send + Sync>;
 pub(crate) trait Disk<S: StateMachine>: Send + Sync {
     /// Returns the directory of all states. Does not block.
     fn host_disk(&self) -> &HostDisk;
+
+    /// Returns the lock of that directory. Does not block.
+    fn lock(&self) -> &DirectoryLock;
 
     /// Opens the state of `group`. Without a log, the state is new.
     fn open(&self, group: GroupId, has_log: bool) -> Result<S, Failure>;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use consensus_api::{Failure, GroupId, OptionError};
 use node::internal::AnyNode;
 
+use crate::directory_lock::LockRelease;
 use crate::host_disk::HostDisk;
 use crate::partition::Partition;
 use crate::shard::backend::{Disk, Empty};
@@ -40,6 +41,14 @@ impl<S: Partition> Factory<S> {
         }
     }
 
+    /// Returns the right to unlock the directory of the states, if they are on disk.
+    pub(crate) fn lock_release(&self) -> Option<LockRelease> {
+        match self {
+            Self::Memory(_) => None,
+            Self::Disk(disk) => Some(disk.lock().releaser()),
+        }
+    }
+
     /// Returns the shard with which the replica of `group` starts. Blocking work runs on the
     /// threads of the host of `node`.
     pub(crate) async fn open(
@@ -51,7 +60,7 @@ impl<S: Partition> Factory<S> {
         match self.clone() {
             Self::Memory(empty) => Ok(Shard::new(empty)),
             Self::Disk(disk) => {
-                run(node, move || {
+                run(node, disk, move |disk| {
                     database::open(disk.open(group, has_log)?, disk)
                 })
                 .await
@@ -71,18 +80,24 @@ impl<S: Partition> Factory<S> {
     pub(crate) async fn remove(&self, node: &AnyNode, group: GroupId) -> Result<(), Failure> {
         match self.clone() {
             Self::Memory(_) => Ok(()),
-            Self::Disk(disk) => run(node, move || disk.remove(group)).await,
+            Self::Disk(disk) => run(node, disk, move |disk| disk.remove(group)).await,
         }
     }
 }
 
-async fn run<T: Send + 'static>(
+/// Runs blocking `work`. If the future is dropped, the directory stays locked until the work has
+/// ended and its result is dropped.
+async fn run<S: Partition, T: Send + 'static>(
     node: &AnyNode,
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+    disk: Arc<dyn Disk<S>>,
+    work: impl FnOnce(Arc<dyn Disk<S>>) -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    node.run_blocking(work)
+    let share = disk.lock().share()?;
+    let (result, _share) = node
+        .run_blocking(move || (work(disk), share))
         .await
-        .map_err(|error| Failure(error.to_string()))?
+        .map_err(|error| Failure(error.to_string()))?;
+    result
 }
 
 impl<S> Clone for Factory<S> {

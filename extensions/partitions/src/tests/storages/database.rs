@@ -47,7 +47,7 @@ fn once_command() -> Bytes {
 }
 
 /// Opens a shard for all keys, with a value at `m` from an exactly-once command.
-fn opened(root: &Path) -> Arc<dyn Database<Shard<Disk>>> {
+pub(super) fn opened(root: &Path) -> Arc<dyn Database<Shard<Disk>>> {
     let disk = Arc::new(Directories::new(root, Arc::new(DiskTable::open)).unwrap());
     let database = database::open(disk.open(FIRST, false).unwrap(), disk)
         .unwrap()

@@ -6,6 +6,7 @@ mod cluster;
 mod database;
 mod disk_reserve;
 pub(crate) mod disk_table;
+mod shutdown;
 
 use std::ops::Range;
 
