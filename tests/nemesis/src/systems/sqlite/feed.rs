@@ -22,8 +22,8 @@ pub(super) struct Feed {
     position: String,
     /// The numbers of the orders before `position`.
     pub(super) numbers: Vec<i64>,
-    /// How many of `numbers` come from the table, because no member had them in its log.
-    skipped: usize,
+    /// For each gap, how many of `numbers` come from the table, because no member had their page.
+    gaps: Vec<usize>,
 }
 
 impl Feed {
@@ -41,7 +41,7 @@ impl Feed {
         Ok(Self {
             position: position.clone(),
             numbers: numbers.iter().map(number).collect::<Result<_>>()?,
-            skipped: 0,
+            gaps: Vec::new(),
         })
     }
 
@@ -70,17 +70,18 @@ impl Feed {
     /// Continues after `state`. The numbers from earlier pages stay, so that they are still checked.
     fn skip_to(&mut self, state: Self) {
         let missed = state.numbers.get(self.numbers.len()..).unwrap_or_default();
-        self.skipped += missed.len();
+        self.gaps.push(missed.len());
         self.numbers.extend(missed);
         self.position = state.position;
     }
 
-    /// Fails unless pages have delivered most of the orders.
+    /// Fails after a second gap, or a gap with most of the orders. A gap needs a crash in the few
+    /// milliseconds after a snapshot, so a run with several gaps has another cause.
     pub(super) fn check_gaps(&self) -> Result<()> {
-        let (skipped, total) = (self.skipped, self.numbers.len());
+        let (gaps, total) = (&self.gaps, self.numbers.len());
         ensure!(
-            skipped <= total / 2,
-            "the feed has skipped {skipped} of {total} orders"
+            gaps.len() <= 1 && gaps.iter().all(|orders| *orders <= total / 2),
+            "the feed has skipped {gaps:?} of {total} orders"
         );
         Ok(())
     }
@@ -117,7 +118,7 @@ mod tests {
         Feed {
             position: format!("{}.0", numbers.len()),
             numbers: numbers.to_vec(),
-            skipped: 0,
+            gaps: Vec::new(),
         }
     }
 
@@ -130,10 +131,17 @@ mod tests {
     }
 
     #[test]
-    fn gaps_with_most_orders_are_rejected() {
-        let mut consumer = feed(&[1]);
-        consumer.skip_to(feed(&[1, 2]));
+    fn second_gap_is_rejected() {
+        let mut consumer = feed(&[1, 2]);
+        consumer.skip_to(feed(&[1, 2, 3]));
         assert!(consumer.check_gaps().is_ok());
+        consumer.skip_to(feed(&[1, 2, 3, 4]));
+        assert!(consumer.check_gaps().is_err());
+    }
+
+    #[test]
+    fn gap_with_most_orders_is_rejected() {
+        let mut consumer = feed(&[1]);
         consumer.skip_to(feed(&[1, 2, 3]));
         assert!(consumer.check_gaps().is_err());
     }
