@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quorate::Node;
 use quorate::engine::Time;
 use quorate::health::ProblemKind;
 use quorate::machine::LogTime;
 use quorate::transport::{Clock, Timer};
-use quorate::Node;
 use tests::ClusterSetup;
 use tests::links::Links;
 use tests::selected::Selected;

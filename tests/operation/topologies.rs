@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use quorate::health::{Health, ProblemKind};
 use quorate::Node;
+use quorate::health::{Health, ProblemKind};
 use tests::ClusterSetup;
 use tests::links::Links;
 use tests::selected::{self, Selected};
