@@ -1,7 +1,8 @@
 //! [`DirectoryLock`]: keeps a second process out of the directory of a host's partitions.
 //!
-//! Blocking work continues when the task that awaits it is aborted. So work that changes the
-//! directory holds a [`LockShare`], and a shutdown waits for all shares.
+//! Blocking work continues when the task that awaits it is aborted. So the work that opens,
+//! removes or exports a database holds a [`LockShare`]. A shutdown first stops the replicas, and then
+//! waits for all shares.
 
 use std::sync::{Arc, Mutex, Weak};
 

@@ -221,13 +221,15 @@ impl<S: Partition> Partitions<S> {
 
     /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be
     /// opened on it again. With states on disk, this also waits for a database that is being opened
-    /// or removed, and for the current page of an export.
+    /// or removed, and until the export of a backup next checks for cancellation or ends a page.
     pub async fn shutdown(&self) {
         let context = self.context();
         join_all(self.running.abort()).await;
         context.rpc.close();
-        let replicas = mem::take(&mut *context.replicas_mut());
+        // The replicas stay listed until they have stopped, so that another call waits for them too.
+        let replicas = context.replicas_mut().clone();
         join_all(replicas.values().map(|replica| replica.shutdown())).await;
+        context.replicas_mut().clear();
         context.map_replica().shutdown().await;
         if let Some(lock) = &self.running.lock_release {
             lock.release().await;

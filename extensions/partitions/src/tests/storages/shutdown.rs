@@ -18,6 +18,9 @@ use crate::directories::Directories;
 use crate::shard::backend::Disk as _;
 use crate::{KeyRange, Partitions};
 
+/// Time for which a test checks that a shutdown does not return.
+const OBSERVATION_TIME: Duration = Duration::from_millis(500);
+
 #[tokio::test]
 async fn shutdown_waits_for_database_that_is_being_opened() {
     let root = tempfile::tempdir().unwrap();
@@ -35,11 +38,35 @@ async fn shutdown_waits_for_database_that_is_being_opened() {
     let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
     spawn_blocking(move || begun.wait()).await.unwrap();
     let mut shutdown = pin!(partitions.shutdown());
-    let early = timeout(Duration::from_millis(500), &mut shutdown).await;
+    let early = timeout(OBSERVATION_TIME, &mut shutdown).await;
     assert!(early.is_err(), "the shutdown has not waited");
     resumed.wait();
     shutdown.await;
     Partitions::open_on_disk(&host, root.path(), DiskTable::open).unwrap();
+    host.shutdown().await;
+}
+
+#[tokio::test]
+async fn shutdown_after_cancelled_shutdown_waits_for_replicas() {
+    let root = tempfile::tempdir().unwrap();
+    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
+    let host = setup.host_builder(1).start().unwrap();
+    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open);
+    let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
+    partitions.ready().await.unwrap();
+    let replica = partitions.context().replica(FIRST).unwrap();
+    let [begun, resumed] = [(); 2].map(|()| Arc::new(Barrier::new(2)));
+    let barriers = [begun.clone(), resumed.clone()];
+    let read = replica.read(move |_| barriers.map(|barrier| barrier.wait()).len());
+    let shut_down_twice = async {
+        spawn_blocking(move || begun.wait()).await.unwrap();
+        let first = timeout(OBSERVATION_TIME, partitions.shutdown()).await;
+        let second = timeout(OBSERVATION_TIME, partitions.shutdown()).await;
+        resumed.wait();
+        assert!(first.is_err() && second.is_err(), "{first:?}, {second:?}");
+    };
+    let _ = tokio::join!(read, shut_down_twice);
+    partitions.shutdown().await;
     host.shutdown().await;
 }
 
