@@ -49,6 +49,9 @@ pub(crate) struct HostContext {
     pub(crate) rpc: Rpc,
     pub(crate) statistics: Statistics,
     pub(crate) replicas: RwLock<Replicas>,
+    /// The replica that the replica manager is stopping. The replica is no longer in `replicas`,
+    /// so it gets no requests, but a shutdown must still wait for it.
+    pub(crate) stopping_replica: Mutex<Option<ShardHandle>>,
     /// The epoch of the last synced map that the replica manager has applied.
     pub(crate) applied_epoch: AtomicU64,
     pub(crate) signals: Mutex<Signals>,

@@ -105,6 +105,7 @@ impl Launch {
             rpc,
             statistics,
             replicas: RwLock::default(),
+            stopping_replica: Mutex::default(),
             applied_epoch: AtomicU64::new(0),
             signals: Mutex::default(),
             is_admitted: AtomicBool::new(false),

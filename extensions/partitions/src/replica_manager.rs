@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use consensus_api::internal::lock;
 use consensus_api::{Failure, GroupId, NodeId, Time};
 use futures::future::{BoxFuture, OptionFuture};
 use node::internal::AnyNode;
@@ -296,27 +297,39 @@ impl ReplicaManager {
         Ok(())
     }
 
+    /// Takes the replica of `group` out of service. A shutdown waits for the replica until
+    /// [`end_stop`](Self::end_stop), even if this task is aborted.
+    fn begin_stop(&mut self, group: GroupId) -> Option<ShardHandle> {
+        self.detached.remove(&group);
+        let replica = self.context.replicas_mut().remove(&group);
+        lock(&self.context.stopping_replica).clone_from(&replica);
+        replica
+    }
+
+    fn end_stop(&self) {
+        *lock(&self.context.stopping_replica) = None;
+    }
+
     /// Stops the replica of `group` if it runs, and keeps its log.
     async fn stop(&mut self, group: GroupId) {
-        self.detached.remove(&group);
-        let Some(replica) = self.context.replicas_mut().remove(&group) else {
+        let Some(replica) = self.begin_stop(group) else {
             return;
         };
         // A graceful shutdown would wait for proposals that can no longer commit.
         replica.fail("the map has frozen or replaced its group".to_owned());
         replica.shutdown().await;
+        self.end_stop();
     }
 
     /// Removes the log, and then the directory of a state on disk. A log without its database could
     /// not start again.
     async fn remove(&mut self, group: GroupId) -> Result<(), String> {
-        self.detached.remove(&group);
-        let replica = self.context.replicas_mut().remove(&group);
+        self.begin_stop(group);
         self.host
             .remove(group)
             .await
             .map_err(|error| error.to_string())?;
-        drop(replica);
+        self.end_stop();
         self.shards
             .remove(self.context.map_replica().erased(), group)
             .await

@@ -9,16 +9,17 @@ mod recovery;
 mod replacement;
 
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex};
-use std::{fmt, io, mem};
+use std::sync::Arc;
+use std::{fmt, io};
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use consensus_api::internal::lock;
 use consensus_api::{Clock, NodeId};
-use futures::future::join_all;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, join_all};
 use node::Host;
 use node::internal::Erased;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::context::HostContext;
 use crate::directory_lock::LockRelease;
@@ -57,17 +58,17 @@ pub(crate) fn listener_factory(host: Host<(), ()>) -> ListenerFactory {
 struct Running {
     listener_factory: ListenerFactory,
     router: Arc<Router>,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    tasks: Vec<AbortHandle>,
+    /// Completes once all tasks have ended. Each call of `shutdown` awaits a clone.
+    tasks_ended: Shared<BoxFuture<'static, ()>>,
     lock_release: Option<LockRelease>,
 }
 
 impl Running {
-    /// Marks the partitions as stopped, aborts their tasks, and returns the tasks for joining.
-    fn abort(&self) -> Vec<JoinHandle<()>> {
+    /// Marks the partitions as stopped, and aborts their tasks.
+    fn abort(&self) {
         self.router.context.stop();
-        let tasks = mem::take(&mut *lock(&self.tasks));
-        tasks.iter().for_each(JoinHandle::abort);
-        tasks
+        self.tasks.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -88,7 +89,8 @@ impl<S: Partition> Partitions<S> {
             running: Arc::new(Running {
                 listener_factory,
                 router,
-                tasks: Mutex::new(tasks),
+                tasks: tasks.iter().map(JoinHandle::abort_handle).collect(),
+                tasks_ended: join_all(tasks).map(drop).boxed().shared(),
                 lock_release,
             }),
             machine: PhantomData,
@@ -221,15 +223,20 @@ impl<S: Partition> Partitions<S> {
 
     /// Stops this host's replicas gracefully. The host keeps running, and the partitions can be
     /// opened on it again. With states on disk, this also waits for a database that is being opened
-    /// or removed, and until the export of a backup next checks for cancellation or ends a page.
+    /// or removed, and until the export of a backup next checks for cancellation or ends a page. An
+    /// export that never checks for cancellation delays the shutdown until its copy is complete.
     pub async fn shutdown(&self) {
         let context = self.context();
-        join_all(self.running.abort()).await;
+        self.running.abort();
+        self.running.tasks_ended.clone().await;
         context.rpc.close();
         // The replicas stay listed until they have stopped, so that another call waits for them too.
         let replicas = context.replicas_mut().clone();
-        join_all(replicas.values().map(|replica| replica.shutdown())).await;
+        let stopping = lock(&context.stopping_replica).clone();
+        let replicas = replicas.values().chain(&stopping);
+        join_all(replicas.map(|replica| replica.shutdown())).await;
         context.replicas_mut().clear();
+        *lock(&context.stopping_replica) = None;
         context.map_replica().shutdown().await;
         if let Some(lock) = &self.running.lock_release {
             lock.release().await;

@@ -5,9 +5,11 @@ use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use ::tests::ClusterSetup;
+use ::tests::wait::eventually;
 use consensus_api::{Index, StateMachine};
 use futures::FutureExt;
 use quorate::Raft;
+use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -15,6 +17,7 @@ use super::FIRST;
 use super::database::opened;
 use super::disk_table::DiskTable;
 use crate::directories::Directories;
+use crate::handle::{AnyPartitions, listener_factory};
 use crate::shard::backend::Disk as _;
 use crate::{KeyRange, Partitions};
 
@@ -68,6 +71,73 @@ async fn shutdown_after_cancelled_shutdown_waits_for_replicas() {
     let _ = tokio::join!(read, shut_down_twice);
     partitions.shutdown().await;
     host.shutdown().await;
+}
+
+#[tokio::test]
+async fn shutdown_after_cancelled_shutdown_waits_for_tasks() {
+    let root = tempfile::tempdir().unwrap();
+    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
+    let host = setup.host_builder(1).start().unwrap();
+    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open);
+    let started = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
+    let (begin, begun) = oneshot::channel();
+    let (resume, resumed) = oneshot::channel::<()>();
+    // Like a task that another thread is polling, this task does not end when it is aborted.
+    let task = spawn_blocking(move || _ = (begin.send(()), resumed.blocking_recv()));
+    begun.await.unwrap();
+    let listeners = listener_factory(host.erased());
+    let partitions = AnyPartitions::new(started.router().clone(), listeners, vec![task], None);
+    for call in 1..=2 {
+        let early = timeout(OBSERVATION_TIME, partitions.shutdown()).await;
+        assert!(early.is_err(), "call {call} has not waited");
+    }
+    drop(resume);
+    partitions.shutdown().await;
+    host.shutdown().await;
+}
+
+#[tokio::test]
+async fn shutdown_waits_for_replica_that_is_being_removed() {
+    let root = tempfile::tempdir().unwrap();
+    let setup = ClusterSetup::<Raft>::new("table", [1, 2, 3, 4]).for_hosts();
+    let hosts = [1, 2, 3, 4].map(|id| setup.host_builder(id).start().unwrap());
+    let handles = hosts.each_ref().map(|host| {
+        let directory = root.path().join(host.id().to_string());
+        let builder = Partitions::open_on_disk(host, directory, DiskTable::open).unwrap();
+        builder.hosts([1, 2, 3, 4]).by_hash(1).start().unwrap()
+    });
+    for partitions in &handles {
+        partitions.ready().await.unwrap();
+    }
+    let map = handles[0].current_map().await.unwrap();
+    let placement = map.placement(FIRST).unwrap();
+    let (with_replica, without_replica): (Vec<_>, Vec<_>) = handles
+        .iter()
+        .map(|partitions| (partitions, partitions.context()))
+        .partition(|(_, context)| placement.has_replica_on(context.id));
+    let (partitions, source) = with_replica[0];
+    let (_, target) = without_replica[0];
+    let replica = eventually("the replica runs", async || source.replica(FIRST)).await;
+    let (begin, begun) = oneshot::channel();
+    let (resume, resumed) = oneshot::channel::<()>();
+    let read = replica.read(move |_| _ = (begin.send(()), resumed.blocking_recv()));
+    let move_and_shut_down = async {
+        begun.await.unwrap();
+        let moved = partitions.move_replica(FIRST, source.id, target.id).await;
+        moved.unwrap();
+        eventually("the removal begins", async || {
+            source.replica(FIRST).is_none()
+        })
+        .await;
+        let early = timeout(OBSERVATION_TIME, partitions.shutdown()).await;
+        assert!(early.is_err(), "the shutdown has not waited");
+        drop(resume);
+    };
+    let _ = tokio::join!(read, move_and_shut_down);
+    for (partitions, host) in handles.iter().zip(&hosts) {
+        partitions.shutdown().await;
+        host.shutdown().await;
+    }
 }
 
 #[test]
