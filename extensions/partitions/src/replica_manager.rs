@@ -324,12 +324,14 @@ impl ReplicaManager {
     /// Removes the log, and then the directory of a state on disk. A log without its database could
     /// not start again.
     async fn remove(&mut self, group: GroupId) -> Result<(), String> {
-        self.begin_stop(group);
-        self.host
-            .remove(group)
-            .await
-            .map_err(|error| error.to_string())?;
+        let replica = self.begin_stop(group);
+        let removed = self.host.remove(group).await;
+        // A host that is stopping refuses the removal, and does not wait for the replica.
+        if let Some(replica) = replica.filter(|_| removed.is_err()) {
+            replica.shutdown().await;
+        }
         self.end_stop();
+        removed.map_err(|error| error.to_string())?;
         self.shards
             .remove(self.context.map_replica().erased(), group)
             .await
