@@ -156,7 +156,7 @@ impl ReplicaManager {
                 .latest
                 .own()
                 .is_some_and(|own| Arc::ptr_eq(&own, &map));
-            self.apply_map(&map, is_synced, is_own).await;
+            self.apply_map(&map, is_synced, is_own).await?;
             if is_synced {
                 context.applied_epoch.store(map.epoch(), Ordering::Release);
             }
@@ -177,11 +177,21 @@ impl ReplicaManager {
 
     /// Starts, stops and removes replicas as `map` requires. `is_synced` is true if this start of
     /// the host is recorded in the map's log, and `is_own` if `map` comes from this host's own log.
-    async fn apply_map(&mut self, map: &Map, mut is_synced: bool, is_own: bool) {
+    async fn apply_map(
+        &mut self,
+        map: &Map,
+        mut is_synced: bool,
+        is_own: bool,
+    ) -> Result<(), Error> {
         is_synced |= mutated("replica-manager/stale-map-removes-logs");
         let me = self.context.id;
         let mut failures = BTreeMap::new();
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
+        // A host that has closed its storage lists no logs, and a database without a log would be
+        // set aside. The host stops before it closes the storage.
+        if self.host.status().stopped.is_some() {
+            return Err(Error::Stopped);
+        }
         let mut groups: BTreeSet<GroupId> =
             logs.iter().copied().chain(self.shards.groups()).collect();
         groups.extend(
@@ -225,6 +235,7 @@ impl ReplicaManager {
             );
         }
         self.failing = failures;
+        Ok(())
     }
 
     /// Returns how this host's replica of `group` starts, or `None` if it must not run.
@@ -323,7 +334,7 @@ impl ReplicaManager {
 
     /// Removes the log, and then the directory of a state on disk. A log without its database could
     /// not start again.
-    async fn remove(&mut self, group: GroupId) -> Result<(), String> {
+    pub(crate) async fn remove(&mut self, group: GroupId) -> Result<(), String> {
         let replica = self.begin_stop(group);
         let removed = self.host.remove(group).await;
         // A host that is stopping refuses the removal, and does not wait for the replica.

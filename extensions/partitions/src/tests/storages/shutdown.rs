@@ -1,5 +1,6 @@
-//! Tests of the directory's lock at a shutdown, with real threads.
+//! Tests of the directory and its lock at a shutdown, with real threads.
 
+use std::path::Path;
 use std::pin::pin;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
@@ -8,6 +9,7 @@ use ::tests::ClusterSetup;
 use ::tests::wait::eventually;
 use consensus_api::{Index, StateMachine};
 use futures::FutureExt;
+use node::{Choice, Host};
 use quorate::Raft;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -18,11 +20,30 @@ use super::database::opened;
 use super::disk_table::DiskTable;
 use crate::directories::Directories;
 use crate::handle::{AnyPartitions, listener_factory};
+use crate::replica_manager::{ReplicaManager, TypedShards};
+use crate::router::Router;
 use crate::shard::backend::Disk as _;
+use crate::shard::factory::Factory;
 use crate::{KeyRange, Partitions};
 
 /// Time for which a test checks that a shutdown does not return.
 const OBSERVATION_TIME: Duration = Duration::from_millis(500);
+
+/// Returns a second manager for the host of `router`, so that a test chooses when the manager acts. The
+/// manager has its databases in `root`.
+fn replica_manager<D: 'static, E: Choice + 'static>(
+    router: &Router,
+    host: &Host<D, E>,
+    root: &Path,
+) -> ReplicaManager {
+    let disk = Directories::new(root, Arc::new(DiskTable::open)).unwrap();
+    let shards = TypedShards {
+        host: host.clone(),
+        factory: Factory::Disk(Arc::new(disk)),
+        configure: Box::new(|builder| builder),
+    };
+    ReplicaManager::new(router.context.clone(), host.erased(), Box::new(shards))
+}
 
 #[tokio::test]
 async fn shutdown_waits_for_database_that_is_being_opened() {
@@ -138,6 +159,51 @@ async fn shutdown_waits_for_replica_that_is_being_removed() {
         partitions.shutdown().await;
         host.shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn refused_removal_waits_for_replica() {
+    let [root, other_root] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
+    let host = setup.host_builder(1).start().unwrap();
+    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open);
+    let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
+    partitions.ready().await.unwrap();
+    let mut manager = replica_manager(partitions.router(), &host, other_root.path());
+    let replica = partitions.context().replica(FIRST).unwrap();
+    let (begin, begun) = oneshot::channel();
+    let (resume, resumed) = oneshot::channel::<()>();
+    let read = replica.read(move |_| _ = (begin.send(()), resumed.blocking_recv()));
+    let stop_and_remove = async {
+        begun.await.unwrap();
+        assert!(host.shutdown().now_or_never().is_none());
+        let mut removal = pin!(manager.remove(FIRST));
+        let early = timeout(OBSERVATION_TIME, &mut removal).await;
+        assert!(early.is_err(), "the removal has not waited");
+        drop(resume);
+        removal.await.unwrap_err();
+    };
+    let _ = tokio::join!(read, stop_and_remove);
+    partitions.shutdown().await;
+    host.shutdown().await;
+}
+
+#[tokio::test]
+async fn map_after_shutdown_of_host_sets_no_database_aside() {
+    let [root, other_root] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
+    let host = setup.host_builder(1).start().unwrap();
+    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open);
+    let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
+    partitions.ready().await.unwrap();
+    opened(other_root.path()).flush(Index(1)).unwrap();
+    let manager = replica_manager(partitions.router(), &host, other_root.path());
+    partitions.context().replicas_mut().remove(&FIRST);
+    host.shutdown().await;
+    manager.run().await.unwrap_err();
+    let orphan = other_root.path().join(format!("orphan-{}-1", FIRST.0));
+    assert!(!orphan.exists(), "the database is set aside");
+    partitions.shutdown().await;
 }
 
 #[test]
