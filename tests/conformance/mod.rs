@@ -8,13 +8,16 @@ mod engines_and_machines;
 mod reopenable_log;
 mod services;
 
+use std::time::Duration;
+
 use quorate::config::{FileLogConfig, TcpConfig};
 use quorate::local::{LocalNetwork, MemoryLog};
-use quorate::transport::{Incoming, Secret};
+use quorate::transport::{Frame, Incoming, Lane, Secret};
 use quorate::{FileLog, NodeId, Tcp};
 use storage_file::internal::simulated::{Faults, SimulatedDisk};
 use testkit::conformance;
 use tests::duplex_network::DuplexNetwork;
+use tests::watched::Watched;
 
 /// A small segment size, so that a short test spans many segments.
 const SEGMENT_BYTES: u64 = 16 << 10;
@@ -90,21 +93,8 @@ async fn over_tcp_with(secure: impl Fn(NodeId, Tcp) -> Tcp) -> [Tcp; 3] {
         .iter()
         .map(|(node, listener)| (*node, listener.local_addr()))
         .collect();
-    // Smaller queues fill sooner.
-    let data_queue_bytes_max = 24 << 20;
-    let bulk_queue_bytes_max = 24 << 20;
-    let config = TcpConfig::default()
-        .data_queue_bytes_max(data_queue_bytes_max)
-        .bulk_queue_bytes_max(bulk_queue_bytes_max);
     let ends = listeners.into_iter();
-    let ends = ends.map(|(node, listener)| {
-        secure(
-            node,
-            listener
-                .with_peers(node, &peers)
-                .with_config(config.clone()),
-        )
-    });
+    let ends = ends.map(|(node, listener)| secure(node, listener.with_peers(node, &peers)));
     ends.collect::<Vec<_>>().try_into().expect("three ends")
 }
 
@@ -161,4 +151,13 @@ async fn tcp_with_tls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tcp_on_several_threads() {
     conformance::transport(over_tcp).await;
+}
+
+/// The other threads deliver each frame before the next one is sent, until the receiver's inbox is
+/// full.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lanes_of_tcp_pass_with_a_slow_sender() {
+    let pause = |_: Lane, _: &Frame| std::thread::sleep(Duration::from_millis(5));
+    let mut make = async || over_tcp().await.map(|tcp| Watched(tcp, pause));
+    conformance::transport::lanes(&mut make).await.unwrap();
 }

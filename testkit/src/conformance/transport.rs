@@ -153,53 +153,83 @@ pub async fn order_within_a_lane<T: Transport>(
 /// # Errors
 /// A description of the violation.
 pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
-    const COUNT: usize = 32;
     for (urgent, other) in [
         (Lane::Control, Lane::Data),
         (Lane::Control, Lane::Bulk),
         (Lane::Data, Lane::Bulk),
     ] {
-        let mut trio = Trio::attach(make().await, &cluster(), LANES)?;
-        trio.link(1, 2).await?;
-        let bytes = trio.frame_bytes_max(1).saturating_sub(64).min(LARGE / 2);
-        let body = Bytes::from(vec![7; bytes]);
-        let mut waiting = 0;
-        while waiting < COUNT
-            && trio
-                .send(
-                    1,
-                    2,
-                    other,
-                    Frame {
-                        head: Bytes::from(vec![waiting as u8]),
-                        body: body.clone(),
-                    },
-                )
-                .is_ok()
-        {
-            waiting += 1;
+        let mut is_last = position(make().await, urgent, other, 32).await? == Position::Last;
+        // A transport on other threads may deliver frames as fast as they are sent, which leaves no
+        // frame to overtake. More frames fill the receiver's buffers, so that the later ones wait.
+        for count in [128, 512] {
+            if is_last && position(make().await, urgent, other, count).await? == Position::Ahead {
+                is_last = false;
+            }
         }
-        let first = frame("urgent", "");
-        trio.must_send(1, 2, urgent, first.clone())?;
-        let has_arrived = trio
-            .until(TIMEOUT, |trio| {
-                trio.arrived(1, 2).any(|frame| *frame == first)
-            })
-            .await?;
-        require(has_arrived, LANES, || {
-            format!("a frame in the lane {urgent:?} did not arrive with {other:?} filled")
-        })?;
-        let before = trio
-            .arrived(1, 2)
-            .filter(|frame| frame.body == body)
-            .count();
-        require(waiting < 2 || before < waiting, LANES, || {
-            format!(
-                "a frame in the lane {urgent:?} came behind all {waiting} frames in the lane {other:?}"
-            )
+        require(!is_last, LANES, || {
+            format!("a frame in the lane {urgent:?} came behind all frames in the lane {other:?}")
         })?;
     }
     Ok(())
+}
+
+/// Where an urgent frame arrives among the frames that were sent before it.
+#[derive(PartialEq, Eq)]
+enum Position {
+    /// Before at least one frame.
+    Ahead,
+    /// Behind all frames.
+    Last,
+    /// The missing frames may be lost, or the lane took only the frame that was being sent.
+    Unknown,
+}
+
+/// Sends up to `count` frames in the lane `other`, and returns the position of a frame that is then
+/// sent in the lane `urgent`.
+async fn position<T: Transport>(
+    ends: [T; 3],
+    urgent: Lane,
+    other: Lane,
+    count: usize,
+) -> Result<Position, Broken> {
+    let mut trio = Trio::attach(ends, &cluster(), LANES)?;
+    trio.link(1, 2).await?;
+    let bytes = trio.frame_bytes_max(1).saturating_sub(64).min(LARGE / 2);
+    let body = Bytes::from(vec![7; bytes]);
+    let numbered = |number: usize| Frame {
+        head: Bytes::from(number.to_string()),
+        body: body.clone(),
+    };
+    let mut waiting = 0;
+    while waiting < count && trio.send(1, 2, other, numbered(waiting)).is_ok() {
+        waiting += 1;
+    }
+    let first = frame("urgent", "");
+    trio.must_send(1, 2, urgent, first.clone())?;
+    let has_arrived = trio
+        .until(TIMEOUT, |trio| {
+            trio.arrived(1, 2).any(|frame| *frame == first)
+        })
+        .await?;
+    require(has_arrived, LANES, || {
+        format!("a frame in the lane {urgent:?} did not arrive with {other:?} filled")
+    })?;
+    let arrived = |trio: &Trio<T>| {
+        trio.arrived(1, 2)
+            .filter(|frame| frame.body == body)
+            .count()
+    };
+    let before = arrived(&trio);
+    if waiting >= 2 && before >= waiting {
+        Ok(Position::Last)
+    } else if trio
+        .until(QUIET_PERIOD, |trio| arrived(trio) > before)
+        .await?
+    {
+        Ok(Position::Ahead)
+    } else {
+        Ok(Position::Unknown)
+    }
 }
 
 /// Checks that sending to a node without a known address returns [`SendError::UnknownPeer`].

@@ -27,6 +27,8 @@ enum Flaw {
     Loses,
     /// Sends all frames in the same lane.
     OneLane,
+    /// Sends all frames in the same lane, and loses the large frames behind the first 40 frames.
+    OneLossyLane,
     /// Reports success when the queue is full.
     Unbounded,
     /// Accepts frames of other clusters.
@@ -40,6 +42,7 @@ enum Flaw {
 struct Flawed {
     inner: LocalTransport,
     flaw: Flaw,
+    sends: u64,
     arrivals: u64,
     delayed: VecDeque<TransportEvent>,
 }
@@ -54,11 +57,15 @@ impl Transport for Flawed {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let lane = if self.flaw == Flaw::OneLane {
+        let lane = if matches!(self.flaw, Flaw::OneLane | Flaw::OneLossyLane) {
             Lane::Data
         } else {
             lane
         };
+        self.sends += 1;
+        if self.flaw == Flaw::OneLossyLane && self.sends > 40 && frame.len() > 100_000 {
+            return Ok(());
+        }
         match (self.inner.send(to, lane, frame), self.flaw) {
             (Err(SendError::Full), Flaw::Unbounded)
             | (Err(SendError::UnknownPeer), Flaw::AcceptsUnknownPeers) => Ok(()),
@@ -126,6 +133,7 @@ async fn flawed_transports_are_rejected_with_promise() {
         (Flaw::Loses, "Transport promise 2 (a good one keeps order"),
         (Flaw::Unbounded, "Transport promise 3 (Bounded)"),
         (Flaw::OneLane, "Transport promise 4 (Lanes)"),
+        (Flaw::OneLossyLane, "Transport promise 4 (Lanes)"),
         (
             Flaw::AcceptsOtherClusters,
             "Transport promise 5 (Foreign nodes are rejected)",
@@ -143,6 +151,7 @@ async fn flawed_transports_are_rejected_with_promise() {
         let flawed = |inner| Flawed {
             inner,
             flaw,
+            sends: 0,
             arrivals: 0,
             delayed: VecDeque::new(),
         };
