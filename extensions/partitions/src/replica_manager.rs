@@ -188,7 +188,7 @@ impl ReplicaManager {
         let mut failures = BTreeMap::new();
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
         // A host that has closed its storage lists no logs, and a database without a log would be
-        // set aside. The host stops before it closes the storage.
+        // set aside. The host stops before it closes the storage, so the listing must come first.
         if self.host.status().stopped.is_some() {
             return Err(Error::Stopped);
         }

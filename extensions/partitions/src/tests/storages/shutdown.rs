@@ -9,7 +9,7 @@ use ::tests::ClusterSetup;
 use ::tests::wait::eventually;
 use consensus_api::{Index, StateMachine};
 use futures::FutureExt;
-use node::{Choice, Host};
+use node::{Choice, Host, OnDisk};
 use quorate::Raft;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -28,6 +28,16 @@ use crate::{KeyRange, Partitions};
 
 /// Time for which a test checks that a shutdown does not return.
 const OBSERVATION_TIME: Duration = Duration::from_millis(500);
+
+/// Starts one partition on one host, with its database in `root`, and waits until it is ready.
+async fn ready_on_one_host(root: &Path) -> (quorate::Host<Raft>, Partitions<OnDisk<DiskTable>>) {
+    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
+    let host = setup.start_host(1);
+    let builder = Partitions::open_on_disk(&host, root, DiskTable::open);
+    let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
+    partitions.ready().await.unwrap();
+    (host, partitions)
+}
 
 /// Returns a second manager for the host of `router`, so that a test chooses when the manager acts. The
 /// manager has its databases in `root`.
@@ -73,11 +83,7 @@ async fn shutdown_waits_for_database_that_is_being_opened() {
 #[tokio::test]
 async fn shutdown_after_cancelled_shutdown_waits_for_replicas() {
     let root = tempfile::tempdir().unwrap();
-    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
-    let host = setup.host_builder(1).start().unwrap();
-    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open);
-    let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
-    partitions.ready().await.unwrap();
+    let (host, partitions) = ready_on_one_host(root.path()).await;
     let replica = partitions.context().replica(FIRST).unwrap();
     let [begun, resumed] = [(); 2].map(|()| Arc::new(Barrier::new(2)));
     let barriers = [begun.clone(), resumed.clone()];
@@ -164,11 +170,7 @@ async fn shutdown_waits_for_replica_that_is_being_removed() {
 #[tokio::test]
 async fn refused_removal_waits_for_replica() {
     let [root, other_root] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
-    let host = setup.host_builder(1).start().unwrap();
-    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open);
-    let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
-    partitions.ready().await.unwrap();
+    let (host, partitions) = ready_on_one_host(root.path()).await;
     let mut manager = replica_manager(partitions.router(), &host, other_root.path());
     let replica = partitions.context().replica(FIRST).unwrap();
     let (begin, begun) = oneshot::channel();
@@ -191,11 +193,7 @@ async fn refused_removal_waits_for_replica() {
 #[tokio::test]
 async fn map_after_shutdown_of_host_sets_no_database_aside() {
     let [root, other_root] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
-    let host = setup.host_builder(1).start().unwrap();
-    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open);
-    let partitions = builder.unwrap().hosts([1]).by_hash(1).start().unwrap();
-    partitions.ready().await.unwrap();
+    let (host, partitions) = ready_on_one_host(root.path()).await;
     opened(other_root.path()).flush(Index(1)).unwrap();
     let manager = replica_manager(partitions.router(), &host, other_root.path());
     partitions.context().replicas_mut().remove(&FIRST);
