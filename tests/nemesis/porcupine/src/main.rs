@@ -4,7 +4,7 @@
 //! The exit status is 0 for a linearizable history, 1 for an illegal history, and 2 if there is no
 //! verdict.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 use std::{env, fs};
@@ -49,7 +49,8 @@ fn fields(line: &str) -> Option<[&str; 5]> {
 }
 
 /// Returns the operations of each key. The number of a line is its time. A put without a response
-/// may take effect at any later time.
+/// may take effect at any later time. If no get returns its value, the put is omitted: it cannot
+/// change the verdict, and each such put doubles the search.
 fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, String> {
     let mut keys = BTreeMap::<_, Vec<_>>::new();
     let mut add = |key, call_time, return_time, op| {
@@ -63,6 +64,7 @@ fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, Stri
         keys.entry(key).or_default().push(operation);
     };
     let mut pending = BTreeMap::<_, (i64, &str, &str, &str)>::new();
+    let mut read = BTreeSet::new();
     for (time, line) in (1..).zip(history.lines()) {
         let invalid = || format!("line {time} is invalid: {line}");
         let [process, kind, function, key, value] = fields(line).ok_or_else(invalid)?;
@@ -74,6 +76,7 @@ fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, Stri
                 add(key, invoked, time, Call::Put(value.into()));
             }
             (":ok", ":get", Some((invoked, ":get", ..))) => {
+                read.insert((key, value));
                 add(key, invoked, time, Call::Get(value.into()));
             }
             _ => return Err(invalid()),
@@ -81,7 +84,7 @@ fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, Stri
     }
     for (invoked, _, key, value) in pending
         .into_values()
-        .filter(|(_, function, ..)| *function == ":put")
+        .filter(|&(_, function, key, value)| function == ":put" && read.contains(&(key, value)))
     {
         add(key, invoked, i64::MAX, Call::Put(value.into()));
     }
