@@ -71,11 +71,13 @@ pub(crate) fn long(project: &Project) -> Result<()> {
 
 fn run(project: &Project, runs: &[String], at_once: usize) -> Result<()> {
     let TestBuild { sh, programs, .. } = TestBuild::new(project)?;
-    cmd!(
-        sh,
-        "cargo build -q --locked --manifest-path {PORCUPINE}/Cargo.toml"
-    )
-    .run()?;
+    for action in ["test", "build"] {
+        cmd!(
+            sh,
+            "cargo {action} -q --locked --manifest-path {PORCUPINE}/Cargo.toml"
+        )
+        .run()?;
+    }
     let failed = execute_all(runs, at_once, |run| {
         let mut nemesis = Command::new(programs.join("nemesis"));
         let output = nemesis

@@ -120,3 +120,45 @@ fn main() -> ExitCode {
         ExitCode::from(2)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(process: u32, kind: &str, function: &str, value: &str) -> String {
+        format!(
+            "{{:process {process}, :type :{kind}, :f :{function}, :key \"k\", :value \"{value}\"}}\n"
+        )
+    }
+
+    fn completed(function: &str, value: &str) -> String {
+        line(0, "invoke", function, value) + &line(0, "ok", function, value)
+    }
+
+    /// Returns a history with a put of 0, puts of 1 to 30 without a response, and gets of `values`.
+    fn history(values: &[&str]) -> String {
+        let mut history = completed("put", "0");
+        history.extend((1..=30).map(|n| line(n, "invoke", "put", &n.to_string())));
+        history.extend(values.iter().map(|value| completed("get", value)));
+        history
+    }
+
+    fn verdict(values: &[&str]) -> CheckResult {
+        check_operations_timeout(&parse(&history(values)).unwrap()["k"], SEARCH_TIMEOUT)
+    }
+
+    #[test]
+    fn unread_puts_without_a_response_are_omitted() {
+        assert_eq!(parse(&history(&["0"])).unwrap()["k"].len(), 2);
+    }
+
+    #[test]
+    fn a_put_without_a_response_may_take_effect_later() {
+        assert_eq!(verdict(&["0", "7"]), CheckResult::Ok);
+    }
+
+    #[test]
+    fn a_stale_read_is_illegal() {
+        assert_eq!(verdict(&["7", "0"]), CheckResult::Illegal);
+    }
+}
