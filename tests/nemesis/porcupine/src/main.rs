@@ -11,8 +11,9 @@ use std::{env, fs};
 
 use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
 
-/// Maximum time of the search for one key.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum time of the search for one key. The nemesis kills this program after 120 s, so a
+/// shorter time lets the error name the key.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// A register, which is initially empty.
 #[derive(Clone)]
@@ -143,8 +144,8 @@ mod tests {
         history
     }
 
-    fn verdict(values: &[&str]) -> CheckResult {
-        check_operations_timeout(&parse(&history(values)).unwrap()["k"], SEARCH_TIMEOUT)
+    fn verdict(history: &str) -> CheckResult {
+        check_operations_timeout(&parse(history).unwrap()["k"], SEARCH_TIMEOUT)
     }
 
     #[test]
@@ -154,11 +155,23 @@ mod tests {
 
     #[test]
     fn a_put_without_a_response_may_take_effect_later() {
-        assert_eq!(verdict(&["0", "7"]), CheckResult::Ok);
+        assert_eq!(verdict(&history(&["0", "7"])), CheckResult::Ok);
     }
 
     #[test]
     fn a_stale_read_is_illegal() {
-        assert_eq!(verdict(&["7", "0"]), CheckResult::Illegal);
+        assert_eq!(verdict(&history(&["7", "0"])), CheckResult::Illegal);
+    }
+
+    #[test]
+    fn a_lost_write_is_illegal() {
+        let history = completed("put", "0") + &completed("put", "1") + &completed("get", "0");
+        assert_eq!(verdict(&history), CheckResult::Illegal);
+    }
+
+    #[test]
+    fn a_put_without_a_response_takes_no_effect_before_its_invocation() {
+        let history = completed("get", "7") + &line(1, "invoke", "put", "7");
+        assert_eq!(verdict(&history), CheckResult::Illegal);
     }
 }
