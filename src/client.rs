@@ -29,7 +29,7 @@
 //! host does not serve its group.
 //!
 //! A node refuses a command with `Busy` if the commands before it need more than half of
-//! `request_deadline`, which the node estimates from the latency of recent commands.
+//! `request_timeout`, which the node estimates from the latency of recent commands.
 //!
 //! # Connections
 //!

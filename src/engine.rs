@@ -3,16 +3,13 @@
 //!
 //! An *engine* is a consensus protocol, such as Raft or Paxos, implemented without I/O.
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "released paths")]
-pub use consensus_api::Standing;
 #[doc(inline)]
 pub use consensus_api::{
     After, Batch, Capabilities, CatchUp, DurableState, Effects, ElectionTimers, Engine, EngineName,
-    EngineStatus, Entry, EntryKind, EntryRange, Event, FlowLimits, Generation, Handover, InFlight,
-    Invariants, LogSummary, MembershipChange, Message, MessageError, Op, Outcome, Outgoing,
-    PeerProgress, Prng, ProposalId, ReadId, ReadQueue, ReadRound, Refusal, Sent, Setup,
-    SnapshotMark, Time, TrackedLog, TransferRequest, Window, Wire, WriteSeq, quorum, wire,
+    EngineStatus, Entry, EntryKind, EntryRange, Event, FlowLimits, Generation, InFlight,
+    Invariants, LeadershipTransfer, LogSummary, MembershipChange, Message, MessageError, Op,
+    Outcome, Outgoing, PeerProgress, Prng, ProposalId, ReadId, ReadQueue, ReadRound, Refusal, Sent,
+    Setup, SnapshotMark, Time, TrackedLog, TransferRequest, Window, Wire, WriteSeq, quorum, wire,
 };
 
 #[cfg(feature = "__engine")]

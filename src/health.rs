@@ -3,12 +3,9 @@
 
 #[doc(inline)]
 pub use consensus_api::health::{
-    CertificateValidity, Condition, DiskUsage, Findings, ProblemKind, Severity,
+    CertificateValidity, Condition, DirectoryUsage, DiskUsage, Findings, ProblemKind, Severity,
 };
 #[doc(inline)]
 pub use node::{
     Contact, Health, HealthCheckGuard, HealthGauge, Link, MemberHealth, MemberReport, Problem,
 };
-
-#[doc(hidden)]
-pub use crate::compat::{approximate, byte_size};

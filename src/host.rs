@@ -24,7 +24,7 @@
 //!
 //! A host heartbeat carries a digest of the quiescent groups that its sender leads. If the receiver
 //! has another list, as after a restart, it requests the full list. A read that the local state can
-//! serve does not wake a group. A custom engine quiesces only if it implements `Engine::may_rest`.
+//! serve does not wake a group. A custom engine quiesces only if it implements `Engine::may_quiesce`.
 //!
 //! # Addresses
 //!

@@ -111,7 +111,7 @@
 //!
 //! * A node logs through `tracing`. Install a subscriber, such as
 //!   `tracing_subscriber::fmt::init()`, or the events are lost.
-//! * `node.status()` and `node.watch()` return the [`Status`]. Its field `notes` holds warnings for
+//! * `node.status()` and `node.watch()` return the [`Status`]. Its field `warnings` holds warnings for
 //!   operators, and `stopped` holds the reason why the node has stopped. A stopped node does not
 //!   end the process.
 //! * Error messages name the remedy, also when `main` returns the error.
@@ -150,7 +150,7 @@
 //!
 //! * `raft` (default): the Raft engine.
 //! * `multi-paxos`: the Multi-Paxos engine.
-//! * `paxos`, or `paxos-leaderless`: single-decree Paxos for each log slot, without a leader.
+//! * `paxos`: single-decree Paxos for each log slot, without a leader.
 //!   This feature also adds the module `registers`, which replicates
 //!   write-once and compare-and-set values without a log.
 //! * `tcp` (default): TCP between members.
@@ -174,13 +174,10 @@ mod by_feature;
 pub mod changes;
 #[cfg(feature = "client")]
 pub mod client;
-mod compat;
 mod compiled;
 pub mod config;
 pub mod disk;
 pub mod engine;
-#[doc(hidden)]
-pub mod guide;
 pub mod health;
 pub mod host;
 #[doc(hidden)]
@@ -230,8 +227,6 @@ pub use storage_file::FileLog;
 #[doc(inline)]
 pub use transport_tcp::Tcp;
 
-compat::released_root_paths!();
-
 /// A handle of a running node. [`Node::builder`](runtime::Node::builder) creates a node, and
 /// [`runtime::Node`] lists all methods.
 ///
@@ -245,19 +240,19 @@ compat::released_root_paths!();
 /// | change the membership | [`add_learner`](runtime::Node::add_learner), [`promote`](runtime::Node::promote), [`remove`](runtime::Node::remove), [`set_address`](runtime::Node::set_address) |
 /// | maintain the node | [`backup`](runtime::Node::backup), [`take_snapshot`](runtime::Node::take_snapshot), [`shutdown`](runtime::Node::shutdown) |
 #[cfg(feature = "__engine")]
-pub type Node<S> = runtime::Node<S, AutoEngine>;
+pub type Node<S> = runtime::Node<S, engine::AutoEngine>;
 
 /// A handle of a running node. This build enables no engine, so the builder needs an engine of your
 /// own. [`runtime::Node`] lists all methods.
 #[cfg(not(feature = "__engine"))]
-pub type Node<S> = runtime::Node<S, NoEngine>;
+pub type Node<S> = runtime::Node<S, engine::NoEngine>;
 
 /// A process that is a member of many groups, each with its own [`Node`]. [`host::Host`] lists all
 /// methods.
 #[cfg(feature = "__engine")]
-pub type Host<E = AutoEngine> = host::Host<AutoEngine, E>;
+pub type Host<E = engine::AutoEngine> = host::Host<engine::AutoEngine, E>;
 
 /// A process that is a member of many groups. This build enables no engine, so the builder needs an
 /// engine of your own. [`host::Host`] lists all methods.
 #[cfg(not(feature = "__engine"))]
-pub type Host<E = NoEngine> = host::Host<NoEngine, E>;
+pub type Host<E = engine::NoEngine> = host::Host<engine::NoEngine, E>;

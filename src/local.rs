@@ -10,8 +10,6 @@ use node::NodeConfig;
 #[doc(inline)]
 pub use node::{LocalNetwork, LocalTransport, MemoryLog, MemoryReader, SharedMemoryLog};
 
-#[allow(deprecated, reason = "a released name")]
-pub use crate::compat::cluster_with;
 use crate::engine::{DefaultEngine, Engine};
 use crate::{Node, StartError, StateMachine};
 

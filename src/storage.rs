@@ -8,9 +8,6 @@ pub use consensus_api::{
     SimpleLog, SimpleReader, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
     StopRecord, StorageError, WriteSeq, record,
 };
-#[doc(hidden)]
-#[allow(deprecated, reason = "released paths")]
-pub use consensus_api::{Delivery, Room};
 #[cfg(feature = "file")]
 #[doc(inline)]
 pub use storage_file::{FileSnapshots, StoppedLog, log_owner};

@@ -7,9 +7,6 @@ pub use consensus_api::{
     PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind, SendError, Time, Timer,
     Transport, TransportError, TransportEvent, UnhashedTime, WallInterval,
 };
-#[doc(hidden)]
-#[allow(deprecated, reason = "released paths")]
-pub use consensus_api::{Arrival, Reach};
 #[doc(inline)]
 pub use node::SystemClock;
 #[cfg(feature = "tls")]

@@ -87,7 +87,7 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
                 .len()
             }
             "led-without" => groups.iter().filter(led).count(),
-            "quiescent" => host.status().resting,
+            "quiescent" => host.status().quiescent,
             "leading" => host.status().leading,
             _ => HEAP.stats().bytes_allocated - HEAP.stats().bytes_deallocated,
         });

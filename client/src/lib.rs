@@ -47,7 +47,6 @@
 mod admin;
 mod archive;
 mod client;
-mod compat;
 mod legacy;
 mod panics;
 mod protocol;
@@ -66,9 +65,6 @@ pub use client::extension::ExtensionClient;
 pub use client::remote::Remote;
 #[cfg(feature = "tls")]
 pub use client::tls::ClientTls;
-#[doc(hidden)]
-#[allow(deprecated, reason = "released names")]
-pub use compat::{ClientOptions, ClientPort, ClientPortOptions};
 pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Secret};
 pub use protocol::digest::ReplicaDigest;
 pub use protocol::extension::ExtensionRequest;

@@ -216,7 +216,6 @@ pub struct DiskUsage {
 
 /// The space that a directory of a member takes, and the space that a copy of its state needs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[doc(hidden)]
 pub struct DirectoryUsage {
     /// The directory of a log or of a state on disk.
     pub path: PathBuf,
@@ -254,7 +253,6 @@ pub struct Findings {
     /// The usage of the log's disk.
     pub disk: Option<DiskUsage>,
     /// The usage of the directories that quorate's own parts write to.
-    #[doc(hidden)]
     pub directories: Vec<DirectoryUsage>,
     /// The certificates in use, including the certificates of authorities.
     pub certificates: Vec<CertificateValidity>,

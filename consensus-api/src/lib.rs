@@ -80,7 +80,7 @@
 //! | [`Window`] | flow control for the entries in flight to a peer |
 //! | [`ReadQueue`] | read index and lease reads |
 //! | [`MembershipChange`], [`CatchUp`] | membership changes, in which new voters first catch up as learners |
-//! | [`Handover`], [`TransferRequest`] | leadership transfer |
+//! | [`LeadershipTransfer`], [`TransferRequest`] | leadership transfer |
 //!
 //! # Features
 //!
@@ -94,7 +94,6 @@
     clippy::disallowed_types
 )]
 
-mod compat;
 mod dedup;
 mod encoding;
 mod engine;
@@ -108,8 +107,6 @@ mod legacy;
 mod log;
 mod membership;
 // Public only because its path is released. Import it from `internal`.
-#[doc(hidden)]
-pub mod mutation;
 mod options;
 mod poison;
 mod primitives;
@@ -121,20 +118,12 @@ mod state_machine;
 mod storage;
 mod transport;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "former names and paths")]
-pub use compat::{
-    Amount, Applied, Arrival, Delivery, Dice, Form, Laws, Moment, Newcomers, Outline,
-    PayloadSchema, Reach, Reads, Room, Standing, StateFormat, Succession, check_amount, database,
-};
 #[cfg(feature = "json")]
 pub use encoding::json::Json;
 pub use encoding::payload::{Payload, PayloadError, Raw};
 #[cfg(feature = "protobuf")]
 pub use encoding::protobuf::Protobuf;
 pub use encoding::serde_payload::SerdePayload;
-#[doc(hidden)] // for `snapshot_with_serde!`
-pub use encoding::serde_snapshot::OldState;
 pub use encoding::serde_snapshot::{SerdeForm, SerdeSnapshot};
 pub use engine::durable_state::DurableState;
 pub use engine::event::{After, Effects, EntryRange, Event, Outcome, Outgoing, ReadId, Sent};
@@ -146,7 +135,7 @@ pub use engine::{
 };
 pub use engine_support::catch_up::CatchUp;
 pub use engine_support::election_timers::ElectionTimers;
-pub use engine_support::handover::Handover;
+pub use engine_support::leadership_transfer::LeadershipTransfer;
 pub use engine_support::membership_change::MembershipChange;
 pub use engine_support::prng::Prng;
 pub use engine_support::read_queue::{ReadQueue, ReadRound};

@@ -79,7 +79,6 @@ fn intern(problem: String) -> &'static str {
 
 /// An option value that can be range-checked: a count, a size in bytes, or a duration in
 /// nanoseconds.
-#[doc(hidden)]
 pub trait Amount: Sized {
     /// Converts `amount` to a value, saturating at the type's maximum.
     fn of(amount: u128) -> Self;
@@ -144,7 +143,6 @@ impl<T: Amount> Amount for Option<T> {
 }
 
 /// Returns an error if `value` is outside of `range`. `words` describes the range and the default.
-#[doc(hidden)]
 pub fn check_amount<T: Amount>(
     option: &'static str,
     value: &T,
@@ -161,7 +159,6 @@ pub fn check_amount<T: Amount>(
 }
 
 /// An option of the configuration struct `C`, for a program that offers the option as a setting.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct OptionField<C> {
     /// The name of the field.
@@ -213,9 +210,6 @@ pub struct OptionField<C> {
 ///
 /// Units are ns, us, ms, s, min, h, days, and KiB, MiB, GiB, TiB; a count has none. An `Option` may
 /// always be `None`.
-///
-/// A released option that no longer has an effect goes into `ignored { name: Type = default, }`,
-/// before `fits`. Its field and its setter are hidden and deprecated.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! options {
@@ -224,7 +218,6 @@ macro_rules! options {
         pub struct $name:ident {
             $($(#[$($doc:tt)*])* $option:ident: $type:ty = $default:tt in $range:tt,)*
         }
-        $(ignored { $($ignored:ident: $ignored_type:ty = $ignored_default:expr,)* })?
         $(fits $fits:path;)?
     ) => {
         $(#[$about])*
@@ -236,17 +229,11 @@ macro_rules! options {
                 #[doc = concat!("**", $crate::option_words!($default $range), ".**")]
                 pub $option: $type,
             )*
-            $($(
-                #[doc(hidden)]
-                #[deprecated(note = "this option has no effect")]
-                pub $ignored: $ignored_type,
-            )*)?
         }
 
         impl Default for $name {
-            #[allow(deprecated)]
             fn default() -> Self {
-                Self { $($option: $crate::option_default!($default),)* $($($ignored: $ignored_default,)*)? }
+                Self { $($option: $crate::option_default!($default),)* }
             }
         }
 
@@ -271,16 +258,6 @@ macro_rules! options {
                 }
             )*
 
-            $($(
-                #[doc(hidden)]
-                #[deprecated(note = "this option has no effect")]
-                #[allow(deprecated)]
-                #[must_use]
-                pub fn $ignored(mut self, $ignored: $ignored_type) -> Self {
-                    self.$ignored = $ignored;
-                    self
-                }
-            )*)?
 
             /// Checks each option against its range, and then the options against each other.
             /// Constructors that take these options call this method.
@@ -303,29 +280,6 @@ macro_rules! options {
             ) -> Self {
                 $($crate::option_choose!(self choose $option $range);)*
                 self
-            }
-        }
-    };
-}
-
-/// Implements `Default` for a released options struct, and its conversion into the full
-/// configuration struct `$name`, which provides the defaults. Users construct the released struct
-/// field by field, so no field can be added to it.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! released_options {
-    ($released:ident => $name:ident { $($option:ident),+ $(,)? }) => {
-        impl Default for $released {
-            fn default() -> Self {
-                let $name { $($option,)+ .. } = $name::default();
-                Self { $($option),+ }
-            }
-        }
-
-        impl From<$released> for $name {
-            fn from(options: $released) -> Self {
-                let $released { $($option),+ } = options;
-                Self { $($option,)+ ..Self::default() }
             }
         }
     };

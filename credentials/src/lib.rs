@@ -36,7 +36,6 @@ mod budget;
 mod byte_stream;
 #[cfg(test)]
 mod captured_log;
-mod compat;
 mod connection_tasks;
 mod dialer;
 mod incoming;

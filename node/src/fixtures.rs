@@ -49,7 +49,7 @@ pub(crate) fn follower() -> Status {
         connections: Vec::new(),
         refused_stores: Vec::new(),
         removed: None,
-        notes: Vec::new(),
+        warnings: Vec::new(),
         stopped: None,
     }
 }

@@ -62,7 +62,6 @@
 mod any_log;
 mod archive;
 mod backup;
-mod compat;
 mod disk;
 mod driver;
 #[cfg(test)]
@@ -93,14 +92,6 @@ mod timer;
 mod worker;
 
 pub use backup::{BackupError, BackupInfo};
-#[doc(hidden)]
-#[allow(deprecated, reason = "released names and paths")]
-pub use compat::{
-    Action, Applier, ApplyWork, CheckedReader, Chunk, ChunkRead, ChunkWrite, CompactionPolicy,
-    Load, LoadPurpose, LogPosition, MemoryLogs, MetricFamily, MetricSample, Options, OutgoingFrame,
-    Outputs, PointInTime, Replica, ReplicaSetup, Reply, Start, Tickets, UNIQUE_SESSION, Utc,
-    WritePipeline, approximate, byte_size, caught, describe, outline_of_engine, sentence,
-};
 pub use consensus_api::internal::Cancellation;
 pub use disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,

@@ -194,7 +194,6 @@
 //! | `multi::watermark` | the persisted commit index |
 //! | `multi::transfer`, `quiescence` | leadership transfer; quiescence of idle groups |
 //! | `multi::reads`, `snapshot`, `config`, `messages`, `invariants` | the other parts of Multi-Paxos |
-//! | `compat` | deprecated names |
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(
@@ -206,7 +205,6 @@
 mod acceptor;
 mod ballot_backoff;
 mod chosen;
-mod compat;
 mod log;
 mod multi;
 pub mod pitfalls;
@@ -216,9 +214,6 @@ pub mod register;
 pub mod single;
 mod start;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use compat::{Options, Sizes, Tidings};
 pub use multi::{Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, NOOPS_MAX};
 pub use quorum::Quorums;
 pub use quorum_config::QuorumConfig;

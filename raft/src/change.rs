@@ -66,7 +66,7 @@ impl Raft {
         if self.change.is_in_progress() || self.is_membership_uncommitted() {
             return Err(MembershipChange::ENDING);
         }
-        if self.handover.is_in_progress() {
+        if self.transfer.is_in_progress() {
             return Err(Refusal::NotYet(TRANSFER_IN_PROGRESS));
         }
         Ok(())
@@ -98,7 +98,7 @@ impl Raft {
             || self.membership.is_joint()
             || self.is_membership_uncommitted();
         if is_between_steps
-            || self.handover.is_in_progress()
+            || self.transfer.is_in_progress()
             || self.commit < leading.start
             || self.membership.store(member).is_some()
         {
@@ -136,7 +136,7 @@ impl Raft {
         if !self.membership.is_voter(self.node) && !self.is_membership_uncommitted() {
             let target = self.transfer_target();
             if self
-                .handover
+                .transfer
                 .retire(target, self.timers.now, &self.timers.timing)
             {
                 self.step_down(effects);

@@ -334,7 +334,7 @@ impl Raft {
             reads: ReadQueue::default(),
             heartbeats: HeartbeatTimer::new(now),
         });
-        self.handover.on_leader(self.node, self.node, effects);
+        self.transfer.on_leader(self.node, self.node, effects);
         self.log
             .append(now, Entry::noop(self.generation(), start), effects);
         if let State::Leader(leading) = &mut self.state {
@@ -370,7 +370,7 @@ impl Raft {
         if let State::Leader(leading) = &mut self.state {
             leading.reads.refuse_all(effects);
             self.change.stop_leading(true, effects);
-            self.handover.stop_leading();
+            self.transfer.stop_leading();
             self.timers.draw_election();
         }
     }
@@ -410,7 +410,7 @@ impl Raft {
             return false;
         }
         self.leader = Some(from);
-        self.handover.on_leader(self.node, from, effects);
+        self.transfer.on_leader(self.node, from, effects);
         if !matches!(self.state, State::Follower { following: true }) {
             self.state = State::Follower { following: true };
         }

@@ -282,7 +282,7 @@ fn check_leading_step(
     );
     invariants.hold(old.start == new.start, "a term begins once");
     invariants.0 += ReadQueue::check_step(&old.reads, &new.reads);
-    let is_transferring = before.handover.is_in_progress() && after.handover.is_in_progress();
+    let is_transferring = before.transfer.is_in_progress() && after.transfer.is_in_progress();
     invariants.hold(
         !is_transferring || last == after.log.last(),
         "a leader that transfers leadership appends nothing more",

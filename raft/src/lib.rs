@@ -130,7 +130,6 @@
 pub mod incidents {}
 
 mod change;
-mod compat;
 mod config;
 mod election;
 mod follower;
@@ -148,9 +147,6 @@ mod replication;
 mod snapshot;
 mod transfer;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "former names")]
-pub use compat::Options;
 pub use config::RaftConfig;
 pub use election::Candidacy;
 pub use messages::{Body, Message, Term};

@@ -32,7 +32,7 @@ impl Raft {
                 is_settled
                     && leading.reads.is_empty()
                     && !self.change.is_in_progress()
-                    && !self.handover.is_in_progress()
+                    && !self.transfer.is_in_progress()
                     && leading.peers.iter().all(needs_nothing)
             }
             State::PreCandidate(_) | State::Candidate(_) => false,

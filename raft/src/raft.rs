@@ -11,8 +11,9 @@ use consensus_api::internal::HeartbeatTimer;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
-    Event, FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
-    NodeId, Op, PeerProgress, ReadQueue, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
+    Event, FlowLimits, Generation, Index, LeadershipTransfer, LogSummary, Membership,
+    MembershipChange, NodeId, Op, PeerProgress, ReadQueue, Role, Setup, StartError, Time,
+    TrackedLog, UnhashedTime,
 };
 
 use crate::config::RaftConfig;
@@ -55,7 +56,7 @@ pub struct Raft {
     /// The membership change that this leader is executing.
     pub(crate) change: MembershipChange,
     /// The leadership transfer from this member to another member.
-    pub(crate) handover: Handover,
+    pub(crate) transfer: LeadershipTransfer,
     pub(crate) timers: ElectionTimers,
     /// A reusable buffer for quorum calculations.
     pub(crate) scratch: Vec<u64>,
@@ -165,7 +166,7 @@ impl Engine for Raft {
             Event::SnapshotSent { to, upto } => self.on_snapshot_sent(to, upto),
             Event::Tick => self.on_tick(effects),
             // No proposal has come that could carry the new commit index.
-            Event::Lull => self.send_commit(effects),
+            Event::FlushCommit => self.send_commit(effects),
         }
         self.drive_change(effects);
         self.drive_transfer(effects);
@@ -175,7 +176,7 @@ impl Engine for Raft {
 
     fn deadline(&self) -> Time {
         match &self.state {
-            State::Leader(leading) => leading.next_heartbeat().min(self.handover.deadline()),
+            State::Leader(leading) => leading.next_heartbeat().min(self.transfer.deadline()),
             // Even a member that may not campaign must detect the loss of its leader.
             State::Follower { following: true } => self.timers.election_due(),
             _ if self.may_campaign() => self.timers.election_due(),
@@ -193,7 +194,7 @@ impl Engine for Raft {
     }
 
     /// Returns whether this leader has a commit index that it has not sent to every peer.
-    fn has_news(&self) -> bool {
+    fn has_unsent_commit(&self) -> bool {
         let Self {
             log,
             commit,
@@ -261,7 +262,7 @@ impl Engine for Raft {
     }
 
     /// Returns whether `member` is reachable from this leader, or `None` if that is not known.
-    fn hears(&self, member: NodeId) -> Option<bool> {
+    fn is_reachable(&self, member: NodeId) -> Option<bool> {
         let State::Leader(leading) = &self.state else {
             return None;
         };
@@ -278,7 +279,7 @@ impl Engine for Raft {
     }
 
     /// Returns whether this replica may quiesce.
-    fn may_rest(&self) -> bool {
+    fn may_quiesce(&self) -> bool {
         self.is_idle()
     }
 
@@ -287,7 +288,7 @@ impl Engine for Raft {
     }
 
     /// Records a heartbeat from the host of `member`, which replaces a quiescent group's heartbeat.
-    fn hear_pulse(&mut self, member: NodeId, at: Time) {
+    fn record_host_heartbeat(&mut self, member: NodeId, at: Time) {
         self.on_host_heartbeat(member, at);
     }
 
@@ -321,7 +322,7 @@ impl Engine for Raft {
     }
 
     /// Campaigns early if `is_first` and there is no leader. Otherwise cancels an early election.
-    fn hasten_election(&mut self, now: Time, is_first: bool) {
+    fn campaign_early(&mut self, now: Time, is_first: bool) {
         let has_no_leader = matches!(self.state, State::Follower { following: false });
         self.timers
             .campaign_early_if_first(now, is_first && has_no_leader);
@@ -524,6 +525,6 @@ impl Hash for Raft {
         } = self;
         (node, initial_members, term, vote, leader, log).hash(state);
         (self.commit, self.applied, self.aborted_below).hash(state);
-        (&self.state, &self.change, &self.handover).hash(state);
+        (&self.state, &self.change, &self.transfer).hash(state);
     }
 }

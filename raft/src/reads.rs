@@ -45,7 +45,7 @@ impl Raft {
             options,
             membership,
             commit,
-            handover,
+            transfer,
             state,
             scratch,
             ..
@@ -56,7 +56,7 @@ impl Raft {
         let Some(lease) = timers.timing.lease(options.lease_drift_ppm_max) else {
             return false;
         };
-        let mut began_transfer = handover.began().is_some();
+        let mut began_transfer = transfer.began().is_some();
         began_transfer &= !mutated("raft/lease-after-handing-over");
         if *commit < leading.start || began_transfer {
             return false;

@@ -5,7 +5,8 @@
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    ElectionTimers, Handover, LogSummary, MembershipChange, NodeId, Setup, StartError, TrackedLog,
+    ElectionTimers, LeadershipTransfer, LogSummary, MembershipChange, NodeId, Setup, StartError,
+    TrackedLog,
 };
 
 use crate::config::RaftConfig;
@@ -55,7 +56,7 @@ pub(crate) fn recover(setup: Setup<RaftConfig>, summary: &LogSummary) -> Result<
         aborted_below,
         state: State::Follower { following: false },
         change: MembershipChange::default(),
-        handover: Handover::default(),
+        transfer: LeadershipTransfer::default(),
         timers: ElectionTimers::new(timing, now, seed, node),
         scratch: Vec::new(),
         initial_members,

@@ -50,7 +50,7 @@ impl Raft {
         // Reject proposals during a leadership transfer, or the target might never catch up
         // (thesis, section 3.10).
         let accepts_proposals =
-            matches!(self.state, State::Leader(_)) && !self.handover.is_in_progress();
+            matches!(self.state, State::Leader(_)) && !self.transfer.is_in_progress();
         let outcome = if !accepts_proposals {
             Outcome::Refused(Refusal::NotLeader)
         } else if entry.kind == EntryKind::Membership {

@@ -5,7 +5,7 @@
 //! having a live leader. If the target is not elected within the minimum election timeout, the
 //! leader resumes normal operation.
 //!
-//! `Raft::handover` holds the state of the transfer. Each call of `mutated` guards a deliberate bug
+//! `Raft::transfer` holds the state of the transfer. Each call of `mutated` guards a deliberate bug
 //! that only mutation tests enable.
 
 use consensus_api::internal::mutation::mutated;
@@ -30,7 +30,7 @@ impl Raft {
         let request = TransferRequest::new(proposal, to);
         let target = self.admit_transfer(request);
         let now = (self.timers.now, &self.timers.timing);
-        self.handover
+        self.transfer
             .on_request(request, self.generation(), target, now, effects);
     }
 
@@ -41,7 +41,7 @@ impl Raft {
         }
         let is_membership_pending =
             self.change.is_in_progress() || self.is_membership_uncommitted();
-        self.handover
+        self.transfer
             .check_idle(self.are_voters_changing(), is_membership_pending)?;
         request.transfer_target(
             |node| self.membership.voters().contains(&node),
@@ -53,7 +53,7 @@ impl Raft {
     /// at the end of every step.
     pub(crate) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
         let Self {
-            handover,
+            transfer,
             membership,
             log,
             state: State::Leader(leading),
@@ -62,7 +62,7 @@ impl Raft {
         else {
             return;
         };
-        if handover.has_failed(
+        if transfer.has_failed(
             self.timers.now,
             |target| membership.voters().contains(&target),
             effects,
@@ -80,7 +80,7 @@ impl Raft {
             has_all |= mutated("raft/transfer-to-an-incomplete-log");
             has_all
         };
-        if let Some(target) = handover.ask(is_caught_up) {
+        if let Some(target) = transfer.ask(is_caught_up) {
             effects.send(
                 target,
                 After::Now,
@@ -90,7 +90,7 @@ impl Raft {
                 },
             );
             if mutated("raft/transfer-done-once-requested") {
-                let Some(request) = handover.take_request() else {
+                let Some(request) = transfer.take_request() else {
                     return;
                 };
                 request.end(self.node, target, effects);
@@ -104,14 +104,14 @@ impl Raft {
         let State::Leader(leading) = &self.state else {
             return;
         };
-        if self.handover.is_in_progress() {
-            return self.handover.ask_again();
+        if self.transfer.is_in_progress() {
+            return self.transfer.ask_again();
         }
         let now = self.timers.now;
         let timing = &self.timers.timing;
         let retry_after = timing.election_timeout_max * RETRY_TIMEOUTS;
         let is_backing_off = self
-            .handover
+            .transfer
             .began()
             .is_some_and(|began| now.since(began) < retry_after);
         // `leading.start` is the first entry of this term, which must be committed first.
@@ -130,7 +130,7 @@ impl Raft {
         if let Some(target) = self.transfer_target()
             && leading.peer(target).is_some_and(is_preferred)
         {
-            self.handover.begin(target, now, timing);
+            self.transfer.begin(target, now, timing);
         }
     }
 

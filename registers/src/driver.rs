@@ -113,7 +113,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             last_request: 0,
             writes: WritePipeline::default(),
             scratch: BytesMut::new(),
-            disk_space: DiskSpace::Ample,
+            disk_space: DiskSpace::Enough,
             warned: BTreeSet::new(),
             status: Arc::default(),
         }
@@ -227,7 +227,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     /// Updates the log's free space, and logs a warning when it changes.
     fn update_disk_space(&mut self) {
         let before = std::mem::replace(&mut self.disk_space, self.log.room());
-        if let Some(warning) = self.disk_space.note_of_change(before) {
+        if let Some(warning) = self.disk_space.warning_of_change(before) {
             tracing::warn!(node = self.node.0, "{warning}");
         }
     }
@@ -241,7 +241,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             response,
         } = call;
         self.update_disk_space(); // space may have been freed since this iteration began
-        if self.disk_space != DiskSpace::Ample {
+        if self.disk_space != DiskSpace::Enough {
             // A retry may have taken effect in an earlier attempt.
             let error = if again {
                 RegisterError::Unknown
@@ -272,7 +272,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             // Drop the message. There is no space for its journal entry, and every later write
             // would wait behind that entry.
             Ok((_, message))
-                if self.disk_space == DiskSpace::Spent && may_write_entry(&message.body) => {}
+                if self.disk_space == DiskSpace::Exhausted && may_write_entry(&message.body) => {}
             Ok((store, message)) => {
                 self.core
                     .message(now, (from, store), message, &mut self.effects);

@@ -49,8 +49,6 @@
 //! cannot be distinguished from the disk itself, and must never be used: start with an empty disk
 //! instead.
 
-#[allow(deprecated, reason = "defines the deprecated names")]
-mod compat;
 mod config;
 mod driver;
 
@@ -70,10 +68,6 @@ pub use paxos::register::{Answer, Change, ChangeId, Timeouts};
 
 pub use self::config::RegistersConfig;
 use self::driver::{Call, Driver, DriverStatus};
-
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use compat::{Keepers, Times};
 
 /// The engine name in log headers and handshakes.
 pub const NAME: EngineName = EngineName("registers");
@@ -193,7 +187,7 @@ impl Registers {
         };
         let recovered = log.attach(&identity)?;
         identity.store = recovered.store;
-        for warning in &recovered.notes {
+        for warning in &recovered.warnings {
             tracing::warn!(node = node.0, "{warning}");
         }
         let recorded = recovered

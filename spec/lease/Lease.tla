@@ -87,7 +87,7 @@ ChangeActivity ==
     /\ leader # "ended" /\ leader' \in {"awake", "quiescent", "ended"}
     /\ UNCHANGED <<transferred, round, confirmed, missed, echoed, state, contact, uptime>>
 
-(* Handover::begin. `TimeoutNow` may arrive at any later time.                *)
+(* LeadershipTransfer::begin. `TimeoutNow` may arrive at any later time.                *)
 BeginTransfer ==
     /\ leader = "awake" /\ transferred' = TRUE
     /\ UNCHANGED <<leader, round, confirmed, missed, echoed, state, contact, uptime>>

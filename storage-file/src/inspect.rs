@@ -90,7 +90,7 @@ pub struct Verdict {
     /// Log summary. In the directory of a host, the summary of group 0.
     pub outline: LogSummary,
     /// Warnings that the next start will report.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
     /// True if the log ends with a torn batch, which the next start will truncate. The batch was
     /// never acknowledged, so the log is intact without it.
     pub is_torn: bool,
@@ -282,7 +282,7 @@ impl Inspection {
             store: owner.store,
             copied,
             outline: recovery.logs.first.summary.clone(),
-            notes: recovery.warnings,
+            warnings: recovery.warnings,
             is_torn: recovery.last.is_torn,
             segments: recovery.segments.len(),
             entries,

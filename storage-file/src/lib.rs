@@ -174,7 +174,6 @@
 //! * `startup`: validates the directory, applies the recovery mode, and starts the writer.
 //! * `log`, `groups`, `stopped`, `inspect`, `tool`: the public interfaces.
 
-mod compat;
 mod config;
 mod damage;
 pub mod disk;
@@ -210,9 +209,6 @@ mod stopped;
 pub mod tool;
 mod write;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "released programs use these names")]
-pub use compat::{Confirmed, FileLogOptions, FileLogs};
 pub use config::{FileLogConfig, RecoveryMode};
 pub use groups::{GroupLog, SharedFileLog};
 pub use log::FileLog;

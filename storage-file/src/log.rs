@@ -270,7 +270,7 @@ impl LogStorage for FileLog {
 
     fn room(&self) -> DiskSpace {
         let space = self.resources.shared.disk_space();
-        if space != DiskSpace::Ample {
+        if space != DiskSpace::Enough {
             // The writer thread may have gone to sleep before the disk was found full, and no batch
             // wakes it while the node rejects requests.
             self.queue.wake_for_deadline();

@@ -53,9 +53,9 @@ struct Progress {
 impl Progress {
     const fn disk_space(&self) -> DiskSpace {
         match (self.is_full, self.is_nearly_full) {
-            (false, _) => DiskSpace::Ample,
-            (true, false) => DiskSpace::Scarce,
-            (true, true) => DiskSpace::Spent,
+            (false, _) => DiskSpace::Enough,
+            (true, false) => DiskSpace::Low,
+            (true, true) => DiskSpace::Exhausted,
         }
     }
 

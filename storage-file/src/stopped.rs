@@ -178,7 +178,7 @@ impl LogStorage for StoppedLog {
             store: id.store(store),
             outline,
             is_substitute,
-            notes: found.warnings,
+            warnings: found.warnings,
         })
     }
 

@@ -40,7 +40,6 @@
 
 pub mod checkers;
 mod cluster;
-mod compat;
 pub mod conformance;
 mod database_image;
 mod encodings;

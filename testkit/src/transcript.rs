@@ -466,7 +466,3 @@ fn possible(happened: bool) -> Result<(), String> {
         Err("cannot happen now".to_owned())
     }
 }
-
-// Released name.
-#[doc(hidden)]
-pub use self::check_directory as check_folder;

@@ -123,7 +123,7 @@ pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {
     let groups: Vec<_> = (1..=6).map(|number| group(&hosts, number)).collect();
     for round in 0..3 {
         eventually("all groups quiesce", async || {
-            hosts.iter().all(|host| host.status().resting >= 6)
+            hosts.iter().all(|host| host.status().quiescent >= 6)
         })
         .await;
         for (number, members) in (1..).zip(&groups) {
@@ -145,13 +145,13 @@ pub(crate) async fn idle_groups_quiesce_and_wake_on_request<E: Engine>() {
             .sum::<usize>()
     };
     eventually("a leader for each group", async || leaders() == 6).await;
-    let is_quiescent = |host: &Host<E>| host.resting(3) == Some(groups[2][0].status().generation);
+    let is_quiescent = |host: &Host<E>| host.quiescent(3) == Some(groups[2][0].status().generation);
     eventually("group 3 quiesces", async || hosts.iter().all(is_quiescent)).await;
 
     // A read that the local state can serve does not prevent quiescence.
     add(&groups[0][0], 1).await;
     let read_until_quiescent = async {
-        while hosts.iter().any(|host| host.resting(1).is_none()) {
+        while hosts.iter().any(|host| host.quiescent(1).is_none()) {
             let reads = groups[0]
                 .iter()
                 .map(|node| node.read_at(ReadLevel::AtLeast(Index(1)), |_| ()));
@@ -173,7 +173,7 @@ pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>()
     let third = &members[(leader + 2) % 3];
     dead.shutdown().await;
     eventually("the leader quiesces", async || {
-        hosts[leader].resting(1).is_some()
+        hosts[leader].quiescent(1).is_some()
     })
     .await;
     tokio::time::sleep(Duration::from_millis(1100)).await; // let the stopped replica's last response age
@@ -187,7 +187,7 @@ pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>()
         "{refusal}"
     );
     eventually("the leader quiesces", async || {
-        hosts[leader].resting(1).is_some()
+        hosts[leader].quiescent(1).is_some()
     })
     .await;
     tokio::time::sleep(Duration::from_millis(1100)).await;
@@ -202,7 +202,7 @@ pub(crate) async fn stopped_learner_on_running_host_is_not_promoted<E: Engine>()
     for learner in [&stopped, &running] {
         leader.add_learner(learner.id(), "").await.unwrap();
     }
-    let is_quiescent = async || hosts.iter().all(|host| host.resting(1).is_some());
+    let is_quiescent = async || hosts.iter().all(|host| host.quiescent(1).is_some());
     eventually("quiescence", is_quiescent).await;
     tokio::time::sleep(Duration::from_millis(1100)).await; // let the last responses age
     leader.promote(running.id()).await.unwrap();
@@ -210,7 +210,7 @@ pub(crate) async fn stopped_learner_on_running_host_is_not_promoted<E: Engine>()
     // Two of three voters would be a quorum, so only the catch-up can refuse this promotion.
     eventually("quiescence", is_quiescent).await;
     stopped.shutdown().await;
-    eventually("quiescence", async || hosts[0].resting(1).is_some()).await;
+    eventually("quiescence", async || hosts[0].quiescent(1).is_some()).await;
     tokio::time::sleep(Duration::from_millis(1100)).await;
     leader.promote(stopped.id()).await.unwrap_err();
     assert!(!leader.status().membership.is_voter(stopped.id()));
@@ -221,7 +221,7 @@ pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: 
     let members = group(&hosts, 1);
     add(&members[0], 1).await;
     eventually("quiescence", async || {
-        hosts.iter().all(|host| host.resting(1).is_some())
+        hosts.iter().all(|host| host.quiescent(1).is_some())
     })
     .await;
     let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
@@ -235,7 +235,7 @@ pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: 
     );
     add(healthy, 1).await;
     eventually("the leader quiesces", async || {
-        hosts[leader].resting(1).is_some()
+        hosts[leader].quiescent(1).is_some()
     })
     .await;
     healthy.remove(failed.id()).await.unwrap();
@@ -268,7 +268,7 @@ pub(crate) async fn host_with_damaged_log_does_not_bootstrap_group<E: Engine>() 
     let node = start().group(7, [1], Sum(0)).start().unwrap();
     let is_refused = || {
         node.status()
-            .notes
+            .warnings
             .iter()
             .any(|note| note.contains("was damaged"))
     };
@@ -329,16 +329,16 @@ pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
     assert_eq!((add(&alone, 2).await, add(&others[0], 3).await), (2, 3));
     if E::CAPABILITIES.leader {
         eventually("quiescence", async || {
-            hosts.iter().all(|host| host.resting(1).is_some())
+            hosts.iter().all(|host| host.quiescent(1).is_some())
         })
         .await;
     }
-    assert_eq!(hosts.each_ref().map(|host| host.resting(0)), [None; 2]);
+    assert_eq!(hosts.each_ref().map(|host| host.quiescent(0)), [None; 2]);
     assert_eq!(read_sum(&first[1]).await, 2);
     assert!(
         !alone
             .status()
-            .notes
+            .warnings
             .iter()
             .any(|note| note.contains("invalid frame"))
     );

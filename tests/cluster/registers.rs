@@ -113,28 +113,6 @@ async fn timeout_out_of_range_is_refused_with_name_and_range() {
     );
 }
 
-#[tokio::test]
-#[allow(deprecated, reason = "the released options")]
-async fn the_released_options_have_the_same_defaults_and_checks() {
-    use quorate::registers::{Keepers, Timeouts};
-
-    let released = Keepers::new("registers", 1, [1]);
-    assert_eq!(released.times, Timeouts::default());
-    assert_eq!(
-        RegistersConfig::from(released.clone()),
-        RegistersConfig::new("registers", 1, [1])
-    );
-    let times = Timeouts {
-        deadline: Duration::from_nanos(7),
-        ..released.times
-    };
-    let refused = refusal(Keepers { times, ..released }).await;
-    assert!(
-        refused.starts_with("the option deadline is 7ns"),
-        "{refused}"
-    );
-}
-
 const RETRY_MAX: Duration = Duration::from_secs(600);
 
 #[tokio::test(start_paused = true)]

@@ -52,7 +52,9 @@ fn quiescent_replicas<E: Engine>(cluster: &Cluster<E>) -> usize {
         .groups()
         .into_iter()
         .flat_map(|group| cluster.replicas(group).into_values());
-    replicas.filter(|replica| replica.resting.is_some()).count()
+    replicas
+        .filter(|replica| replica.quiescent.is_some())
+        .count()
 }
 
 #[track_caller]
@@ -115,7 +117,7 @@ fn quiescent_leader_gradually_partitioned_is_replaced_by_newest_log<E: Engine>()
         let (leader, [behind, newest]) = roles(&cluster, 1);
         cluster.simulation.sever(leader, behind);
         write(&mut cluster, leader, 1);
-        let is_quiescent = |cluster: &Cluster<E>| cluster.replicas(1)[&newest].resting.is_some();
+        let is_quiescent = |cluster: &Cluster<E>| cluster.replicas(1)[&newest].quiescent.is_some();
         assert!(
             cluster.run_until(5 * TIMEOUT, is_quiescent),
             "{}",
@@ -209,11 +211,11 @@ fn lost_quiesce_or_wake_message_causes_no_election<E: Engine>() {
         cluster.run_for(active_for.saturating_sub(2 * HEARTBEAT));
         begin_to_lose(&mut cluster);
         assert!(cluster.run_until(4 * HEARTBEAT, |cluster| {
-            cluster.replicas(1)[&leader].resting.is_some()
+            cluster.replicas(1)[&leader].quiescent.is_some()
         }));
         lose_for_a_moment(&mut cluster);
         assert!(
-            cluster.replicas(1)[&follower].resting.is_none(),
+            cluster.replicas(1)[&follower].quiescent.is_none(),
             "the quiesce message was not lost"
         );
         await_quiescence(&mut cluster, 6);
@@ -222,7 +224,7 @@ fn lost_quiesce_or_wake_message_causes_no_election<E: Engine>() {
         let wake_write = cluster.write(leader, 1);
         cluster.run_for(LATENCY_MAX);
         assert!(
-            cluster.replicas(1)[&follower].resting.is_some(),
+            cluster.replicas(1)[&follower].quiescent.is_some(),
             "the wake message was not lost"
         );
         lose_for_a_moment(&mut cluster);
@@ -381,7 +383,7 @@ fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: 
     let is_quiescent = cluster.run_until(10 * TIMEOUT, |cluster| {
         let woken = unaffected
             .iter()
-            .filter(|(group, at)| cluster.replicas(**group)[&at.node].resting != Some(**at));
+            .filter(|(group, at)| cluster.replicas(**group)[&at.node].quiescent != Some(**at));
         assert_eq!(
             woken.count(),
             0,

@@ -167,7 +167,7 @@ impl<E: Engine> Cluster<E> {
         self.simulation
             .nodes()
             .into_iter()
-            .all(|id| self.simulation.app(id).unwrap().0.status().resting == 1)
+            .all(|id| self.simulation.app(id).unwrap().0.status().quiescent == 1)
     }
 }
 

@@ -98,7 +98,7 @@ impl<S: Queryable + Default> Member<S> {
     /// Starts the node. The listener disconnects an idle or stalled client after `client_timeout`.
     async fn start<E: Engine>(members: u64, client_timeout: Duration) -> Self {
         let setup = ClusterSetup::new("weights", 1..=members)
-            .config(config().request_deadline(NEVER))
+            .config(config().request_timeout(NEVER))
             .on_files();
         let node = setup
             .builder(1, S::default())
@@ -109,8 +109,8 @@ impl<S: Queryable + Default> Member<S> {
             .bytes_max(LISTENER_BUDGET_BYTES)
             .answers_bytes_max(LISTENER_BUDGET_BYTES);
         let port = port
-            .idle_max(client_timeout)
-            .frame_max(client_timeout)
+            .idle_timeout(client_timeout)
+            .io_timeout(client_timeout)
             .open("127.0.0.1:0", node.clone());
         ANSWERED.store(0, Relaxed);
         Self {
@@ -126,7 +126,7 @@ impl Member {
     /// share of a budget.
     async fn serves_a_new_client(&self) {
         let members = Remote::members("weights", [(1_u64, self.port.local_addr().to_string())]);
-        let config = ClientConfig::default().deadline(Duration::from_secs(120));
+        let config = ClientConfig::default().request_timeout(Duration::from_secs(120));
         let client = Client::<Weight>::with_config(members, config);
         let Raw(answer) = client.query(&Raw(vec![0; MIB - 64].into())).await.unwrap();
         assert_eq!(answer.len(), RESPONSE_BYTES);

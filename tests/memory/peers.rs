@@ -39,7 +39,9 @@ impl SlowMember {
         let mut peers = network.peers();
         peers.set(3, wire.address());
         // Disable the silence timeout, because closing a connection would free its queues.
-        let tcp = TcpConfig::default().silence_max(NEVER).inbox_bytes_max(MIB);
+        let tcp = TcpConfig::default()
+            .idle_timeout(NEVER)
+            .inbox_bytes_max(MIB);
         let tcp = tcp
             .control_queue_bytes_max(MIB)
             .data_queue_bytes_max(MIB)

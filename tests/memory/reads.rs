@@ -19,7 +19,7 @@ async fn timed_out_reads_behind_blocked_machine_are_freed<E: Engine>() {
         .heartbeat(Duration::from_millis(20))
         .election_timeout_min(Duration::from_millis(50))
         .election_timeout_max(Duration::from_millis(100))
-        .request_deadline(Duration::from_millis(100));
+        .request_timeout(Duration::from_millis(100));
     let setup = ClusterSetup::<E>::new("weights", [1]).config(config);
     let node = setup.start_node(1, Weight::default());
     let (release, _blocking) = loop {

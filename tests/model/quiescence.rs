@@ -45,7 +45,7 @@ fn execute_move<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Messa
             let engine = member.engine.as_mut().expect("the member runs");
             (1..=3)
                 .filter(|other| *other != id)
-                .for_each(|other| engine.hear_pulse(NodeId(other), now));
+                .for_each(|other| engine.record_host_heartbeat(NodeId(other), now));
         }
         Move::Wake(id, cut_off) => {
             let wait: Duration = cluster.engine(id).deadline().since(cluster.member(id).now);
@@ -110,7 +110,7 @@ pub(crate) fn search<E: Engine>(with_leases: E::Options, moves: u32) {
     let mut cluster = Cluster::<E>::with_options(voters(1..=3), with_leases, 1);
     cluster.elect(1);
     cluster.run(timing().election_timeout_max);
-    assert!((1..=3).all(|id| cluster.engine(id).may_rest()));
+    assert!((1..=3).all(|id| cluster.engine(id).may_quiesce()));
     let message = cluster
         .engine(1)
         .heartbeat(NodeId(3))

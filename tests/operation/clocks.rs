@@ -130,7 +130,7 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
         cluster.set_skew(wrong, HOUR + 500);
         let warns = |node: &Node<Times>| {
             node.status()
-                .notes
+                .warnings
                 .iter()
                 .any(|note| note.contains("wall clock is 3600 s ahead of"))
         };

@@ -479,19 +479,19 @@ async fn client_without_leader_logs_reason() {
         heartbeat,
         election_timeout_min,
         election_timeout_max,
-        request_deadline,
+        request_timeout,
     ] = [10, 50, 100, 200].map(Duration::from_millis);
     let config = NodeConfig::default()
         .heartbeat(heartbeat)
         .election_timeout_min(election_timeout_min)
         .election_timeout_max(election_timeout_max)
-        .request_deadline(request_deadline);
+        .request_timeout(request_timeout);
     let node = sums(2).config(config).start_node(1, Sum(0));
     let port = ClientListenerConfig::default()
         .open("127.0.0.1:0", node)
         .await
         .unwrap();
-    let client_config = ClientConfig::default().deadline(Duration::from_secs(1));
+    let client_config = ClientConfig::default().request_timeout(Duration::from_secs(1));
     let client: Client<Sum> = Client::with_config(
         Remote::members("sums", [(1_u64, port.local_addr().to_string())]),
         client_config,

@@ -96,10 +96,10 @@ fn start(round_trip: Duration) -> [(Node<Sum>, PausingClock); 3] {
 
 #[track_caller]
 fn assert_no_clock_warning(node: &Node<Sum>) {
-    let notes = node.status().notes;
+    let warnings = node.status().warnings;
     assert!(
-        !notes.iter().any(|note| note.contains("wall clock")),
-        "{notes:?}"
+        !warnings.iter().any(|note| note.contains("wall clock")),
+        "{warnings:?}"
     );
 }
 

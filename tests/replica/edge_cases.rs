@@ -203,7 +203,7 @@ pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     pair.write(1);
     let before = pair.members[LEADER].standing().last;
-    pair.members[LEADER].set_room(DiskSpace::Scarce);
+    pair.members[LEADER].set_room(DiskSpace::Low);
     pair.propose(1, 2);
     pair.propose(2, 3);
     pair.hold_back(|pair| pair.run(8), NodeId(2), ENGINE_MESSAGE);
@@ -218,7 +218,7 @@ pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
         "nothing new is in the log"
     );
     assert!(pair.members[LEADER].stopped().is_none());
-    pair.members[LEADER].set_room(DiskSpace::Ample);
+    pair.members[LEADER].set_room(DiskSpace::Enough);
     // The leader proposes nothing until the leadership transfer times out.
     pair.advance(Duration::from_secs(2));
     let resumed = pair.members[LEADER].standing().last;
@@ -230,7 +230,7 @@ pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     );
     assert!(
         pair.members[LEADER]
-            .notes()
+            .warnings()
             .iter()
             .any(|note| note.contains("has room again"))
     );
@@ -241,7 +241,7 @@ pub(crate) fn leader_with_full_disk_transfers_leadership<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     pair.write(1);
     let before = pair.members[FOLLOWER].standing().last;
-    pair.members[LEADER].set_room(DiskSpace::Scarce);
+    pair.members[LEADER].set_room(DiskSpace::Low);
     pair.propose(1, 2);
     // The follower learns of the transfer before it can forward its proposal.
     pair.round();
@@ -273,10 +273,10 @@ pub(crate) fn deferred_commit_index_is_piggybacked_or_flushed<E: Engine>() {
         pair.write(count);
         let entry = Index(before.0 + u64::from(count));
         assert_eq!(commits(&pair), (entry, entry.prev()));
-        assert!(pair.members[LEADER].has_news());
+        assert!(pair.members[LEADER].has_unsent_commit());
     }
     pair.members[LEADER].defer_commit_notice(false);
     pair.run(1);
     assert_eq!(commits(&pair), (Index(before.0 + 3), Index(before.0 + 3)));
-    assert!(!pair.members[LEADER].has_news());
+    assert!(!pair.members[LEADER].has_unsent_commit());
 }

@@ -14,7 +14,7 @@ pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Eng
     let mut pair = Trio::<E>::pair();
     pair.write(1);
     let before = pair.members[FOLLOWER].standing().last;
-    pair.members[FOLLOWER].set_room(DiskSpace::Spent);
+    pair.members[FOLLOWER].set_room(DiskSpace::Exhausted);
     pair.propose(1, 2);
     pair.advance(Duration::from_secs(5));
     let status = pair.members[FOLLOWER].standing();
@@ -23,7 +23,7 @@ pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Eng
         (Role::Follower, Some(NodeId(1)), before)
     );
     assert_eq!(pair.members[LEADER].standing().last, before.next());
-    pair.members[FOLLOWER].set_room(DiskSpace::Scarce);
+    pair.members[FOLLOWER].set_room(DiskSpace::Low);
     pair.advance(Duration::from_secs(1));
     assert_eq!(pair.members[FOLLOWER].standing().last, before.next());
 }
@@ -33,7 +33,7 @@ pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Eng
 pub(crate) fn member_with_full_disk_does_not_block_elections<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::with_leader();
     let full = leader % 3 + 1;
-    trio.replica_mut(full).set_room(DiskSpace::Spent);
+    trio.replica_mut(full).set_room(DiskSpace::Exhausted);
     // More entries than the window of a Multi-Paxos leader.
     for _ in 0..1100 {
         trio.propose(leader, 2);

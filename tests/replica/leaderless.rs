@@ -94,7 +94,7 @@ fn first_voter_with_full_disk_leaves_readmission_to_the_next() {
     let (mut trio, _) = Trio::<Paxos>::with_leader();
     trio.start_fourth(false);
     trio.execute(1, add(4));
-    trio.replica_mut(1).set_room(DiskSpace::Spent);
+    trio.replica_mut(1).set_room(DiskSpace::Exhausted);
     trio.start_fourth(true);
     let store = trio.replica(4).identity().store;
     trio.advance_until(|trio| {

@@ -37,9 +37,9 @@ fn assert_stable<E: Engine>(trio: &mut Trio<E>, id: u64, time: Duration) {
 
 pub(crate) fn preferred_member_with_full_disk_is_not_chosen<E: Engine>() {
     let (mut trio, leader, preferred) = with_preferred_follower::<E>();
-    trio.replica_mut(preferred).set_room(DiskSpace::Scarce);
+    trio.replica_mut(preferred).set_room(DiskSpace::Low);
     assert_stable(&mut trio, leader, 10 * SECOND);
-    trio.replica_mut(preferred).set_room(DiskSpace::Ample);
+    trio.replica_mut(preferred).set_room(DiskSpace::Enough);
     trio.advance_until(|trio| trio.leader_of(leader) == preferred);
 }
 
@@ -59,9 +59,9 @@ pub(crate) fn preferred_member_that_loses_leadership_backs_off<E: Engine>() {
     for backoff in [10, 20] {
         trio.advance_until(|trio| trio.leader_of(other) == preferred);
         trio.advance(SECOND);
-        trio.replica_mut(preferred).set_room(DiskSpace::Scarce);
+        trio.replica_mut(preferred).set_room(DiskSpace::Low);
         trio.advance_until(|trio| ![0, preferred].contains(&trio.leader_of(other)));
-        trio.replica_mut(preferred).set_room(DiskSpace::Ample);
+        trio.replica_mut(preferred).set_room(DiskSpace::Enough);
         assert_stable(&mut trio, other, backoff * SECOND);
     }
     trio.advance_until(|trio| trio.leader_of(other) == preferred);
@@ -152,7 +152,7 @@ pub(crate) fn placement_messages_need_options_and_a_leader<E: Engine>() {
         assert_eq!(trio.replica(1).leader_placement().is_some(), has_messages);
         let warns = trio
             .replica(1)
-            .notes()
+            .warnings()
             .iter()
             .any(|note| note.contains("leader_placement have no effect"));
         assert_eq!(warns, is_set && !E::CAPABILITIES.leader);

@@ -63,7 +63,7 @@ pub(crate) fn retained_log_is_released_on_catch_up_or_full_disk<E: Engine>() {
             retained(&trio)
         );
         if is_full {
-            trio.replica_mut(writer).set_room(DiskSpace::Scarce);
+            trio.replica_mut(writer).set_room(DiskSpace::Low);
             trio.advance(STEP);
         } else {
             trio.advance(Duration::from_secs(60));

@@ -114,7 +114,7 @@ impl<E: Engine> SteppedReplica<E> {
             store: store.id,
             outline,
             is_substitute,
-            notes: Vec::new(),
+            warnings: Vec::new(),
         };
         let replica = Replica::new(setup, recovered).unwrap();
         let state = state.unwrap_or_default();

@@ -85,7 +85,7 @@ fn assert_skips_impaired_voter<E: Engine>(hand_over: impl Fn(&mut Trio<E>, u64))
     let impairments: [fn(&mut Trio<E>, Roles); 3] = [
         make_first_restore,
         |trio, roles| stick(trio, roles.first),
-        |trio, roles| trio.replica_mut(roles.first).set_room(DiskSpace::Scarce),
+        |trio, roles| trio.replica_mut(roles.first).set_room(DiskSpace::Low),
     ];
     for (case, impair) in impairments.into_iter().enumerate() {
         let (mut trio, roles) = start::<E>();
@@ -127,13 +127,13 @@ pub(crate) fn removed_leader_skips_impaired_voter<E: Engine>() {
 
 pub(crate) fn leader_with_full_disk_skips_impaired_voter<E: Engine>() {
     assert_skips_impaired_voter::<E>(|trio, leader| {
-        trio.replica_mut(leader).set_room(DiskSpace::Scarce);
+        trio.replica_mut(leader).set_room(DiskSpace::Low);
     });
 }
 
 pub(crate) fn stopping_leader_without_ready_voter_picks_least_impaired<E: Engine>() {
     let (mut trio, roles) = start::<E>();
-    trio.replica_mut(roles.first).set_room(DiskSpace::Scarce);
+    trio.replica_mut(roles.first).set_room(DiskSpace::Low);
     stick(&mut trio, roles.second);
     trio.advance(2 * SECOND);
     let before = generation(&trio);
@@ -176,11 +176,11 @@ pub(crate) fn equally_slow_members_keep_their_leader<E: Engine>() {
 
 pub(crate) fn members_with_full_disks_keep_their_leader<E: Engine>() {
     let (mut trio, roles) = start::<E>();
-    trio.replica_mut(roles.first).set_room(DiskSpace::Scarce);
-    trio.replica_mut(roles.second).set_room(DiskSpace::Scarce);
+    trio.replica_mut(roles.first).set_room(DiskSpace::Low);
+    trio.replica_mut(roles.second).set_room(DiskSpace::Low);
     trio.advance(SECOND);
     let before = generation(&trio);
-    trio.replica_mut(roles.leader).set_room(DiskSpace::Scarce);
+    trio.replica_mut(roles.leader).set_room(DiskSpace::Low);
     trio.advance(10 * SECOND);
     assert_eq!(generation(&trio), before);
 }
@@ -261,7 +261,7 @@ fn reports_unavailable_snapshot<E: Engine>(trio: &mut Trio<E>, id: u64) -> bool 
         connections: Vec::new(),
         refused_stores: Vec::new(),
         removed: None,
-        notes: Vec::new(),
+        warnings: Vec::new(),
         stopped: None,
     };
     let report = replica.health_report(now, LogTime::ZERO, &status, Findings::default());

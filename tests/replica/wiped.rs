@@ -6,7 +6,8 @@ use std::time::Duration;
 use node::AdminRequest;
 use quorate::admin::Membership;
 use quorate::engine::Engine;
-use quorate::{Error, Index, NodeId};
+use quorate::machine::Index;
+use quorate::{Error, NodeId};
 
 use crate::replica::trio::{STEP, Trio};
 
@@ -57,10 +58,10 @@ pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
         "{}: {refused:?}",
         E::NAME
     );
-    let notes = trio.replica(1).notes().join("\n");
+    let warnings = trio.replica(1).warnings().join("\n");
     assert!(
-        notes.contains("bring the old disk back, or remove node 1 and add it again"),
-        "{notes}"
+        warnings.contains("bring the old disk back, or remove node 1 and add it again"),
+        "{warnings}"
     );
     trio.connect(&[1, 2, 3]);
     trio.advance(LONG);
@@ -181,10 +182,10 @@ pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
     trio.propose(1, 1);
     trio.advance(LONG);
     assert!(!trio.is_answered(1) && !trio.disk(1).is_bootstrapped());
-    let notes = trio.replica(1).notes().join("\n");
+    let warnings = trio.replica(1).warnings().join("\n");
     assert!(
-        notes.contains("node 3 has not answered; start it"),
-        "{notes}"
+        warnings.contains("node 3 has not answered; start it"),
+        "{warnings}"
     );
     trio.connect(&[1, 2, 3]);
     trio.decide(1, 2);
@@ -196,21 +197,24 @@ pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_among(1, &[1, 2, 3, 4]);
     trio.advance(LONG);
-    let notes = trio.replica(1).notes().join("\n");
+    let warnings = trio.replica(1).warnings().join("\n");
     let remedy = "node 4 has not answered this node, which was given the members 1, 2, 3, 4: if the others were given another \
                   list, start this node with theirs";
-    assert!(notes.contains(remedy), "{notes}");
+    assert!(warnings.contains(remedy), "{warnings}");
 
     let mut trio = Trio::<E>::new(0);
     trio.start_among(1, &[1, 2]);
     trio.advance(LONG);
-    let notes = trio.replica(3).notes().join("\n");
+    let warnings = trio.replica(3).warnings().join("\n");
     // Node 3 knows either the cluster that the others bootstrapped without it, or only their list.
     let causes = [
         "the others were started with another list",
         "start all of them with the same list",
     ];
-    assert!(causes.iter().any(|cause| notes.contains(cause)), "{notes}");
+    assert!(
+        causes.iter().any(|cause| warnings.contains(cause)),
+        "{warnings}"
+    );
 }
 
 /// The cluster has bootstrapped and grown, while an initial member still waits for the response of
@@ -267,7 +271,7 @@ pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
         trio.applied(3).contains(&2),
         "{}: {:?}",
         E::NAME,
-        trio.replica(3).notes()
+        trio.replica(3).warnings()
     );
     assert_eq!(trio.replica(3).refused_stores(), []);
 }
@@ -371,7 +375,7 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
         trio.applied(4).contains(&2),
         "{}: {:?}",
         E::NAME,
-        trio.replica(4).notes()
+        trio.replica(4).warnings()
     );
 }
 
@@ -398,10 +402,10 @@ fn joining_node_refuses_no_initial_member() {
     trio.connect_joining_node(1);
     trio.advance(LONG);
     assert_eq!(trio.replica(1).refused_stores(), []);
-    let notes = trio.replica(1).notes().join("\n");
+    let warnings = trio.replica(1).warnings().join("\n");
     assert!(
-        notes.contains("node 3 has not answered; start it"),
-        "{notes}"
+        warnings.contains("node 3 has not answered; start it"),
+        "{warnings}"
     );
 }
 

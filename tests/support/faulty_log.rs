@@ -52,9 +52,9 @@ impl LogStorage for FaultyLog {
 
     fn room(&self) -> DiskSpace {
         if self.1.used_percent.load(Relaxed) == 100 {
-            DiskSpace::Scarce
+            DiskSpace::Low
         } else {
-            DiskSpace::Ample
+            DiskSpace::Enough
         }
     }
 

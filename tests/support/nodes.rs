@@ -8,7 +8,7 @@ use crate::wait::eventually;
 pub async fn wait_for_warning<S: StateMachine>(node: &Node<S>, fragment: &str) -> String {
     let find = async || {
         node.status()
-            .notes
+            .warnings
             .into_iter()
             .find(|note| note.contains(fragment))
     };

@@ -132,7 +132,7 @@ async fn accept_handshake(
     source: Caller,
     registry: &Registry,
 ) -> Result<InboundConnection, CloseReason> {
-    let wait_max = registry.config.handshake_wait_max;
+    let wait_max = registry.config.handshake_timeout;
     let handshake = async {
         let mut socket = registry.security.accept(stream).await?;
         let (handshake, process) = Handshake::accept(&mut socket, source, registry).await?;

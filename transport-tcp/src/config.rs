@@ -15,8 +15,8 @@ options! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct TcpConfig {
         /// Maximum size in bytes of a frame that this node creates, head and body together. The
-        /// node accepts and forwards frames of other nodes up to 64 MiB. Nodes of earlier
-        /// versions accept no more than their own option allows. A node needs at least 64 KiB.
+        /// node accepts and forwards frames of other nodes up to 64 MiB. A node needs at
+        /// least 64 KiB.
         frame_bytes_max: usize = [16 MiB] in [1 ..= 64 MiB],
         /// Capacity in bytes of the control lane's queue per peer. A single frame is always
         /// accepted, and so are 64 KiB.
@@ -37,72 +37,33 @@ options! {
         /// frame may exceed the limit.
         write_bytes_max: usize = [256 KiB] in [1 ..],
         /// Connect timeout, which covers name resolution, connecting and the handshake. The
-        /// addresses of a name share this time. Set by [`connect_timeout`](Self::connect_timeout).
-        dial_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
-        /// Timeout of the handshake on an accepted connection. Set by
-        /// [`handshake_timeout`](Self::handshake_timeout).
-        handshake_wait_max: Duration = [5 s] in [1 ms ..= 24 h],
+        /// addresses of a name share this time.
+        connect_timeout: Duration = [5 s] in [1 ms ..= 24 h],
+        /// Timeout of the handshake on an accepted connection.
+        handshake_timeout: Duration = [5 s] in [1 ms ..= 24 h],
         /// Maximum number of accepted connections with an unfinished handshake. Beyond the limit,
         /// the oldest connection is closed.
         handshakes_max: usize = [64] in [1 ..],
         /// Initial bound of the reconnect backoff. Each delay is random up to the bound, which
-        /// doubles after each attempt. Set by [`backoff_min`](Self::backoff_min).
-        reconnect_wait_min: Duration = [10 ms] in [1 ms ..= 24 h],
-        /// Maximum reconnect backoff; at least `reconnect_wait_min`. Set by
-        /// [`backoff_max`](Self::backoff_max).
-        reconnect_wait_max: Duration = [1 s] in [1 ms ..= 24 h],
+        /// doubles after each attempt.
+        backoff_min: Duration = [10 ms] in [1 ms ..= 24 h],
+        /// Maximum reconnect backoff; at least `backoff_min`.
+        backoff_max: Duration = [1 s] in [1 ms ..= 24 h],
         /// Idle timeout: a connection without activity from the peer for this duration is closed.
         /// Four pings are sent per timeout. A node whose inbox stays full for this duration appears
-        /// dead to its peers. Use the same value on all nodes. Set by
-        /// [`idle_timeout`](Self::idle_timeout).
-        silence_max: Duration = [10 s] in [1 ms ..= 24 h],
+        /// dead to its peers. Use the same value on all nodes.
+        idle_timeout: Duration = [10 s] in [1 ms ..= 24 h],
     }
     fits Self::check_backoff;
 }
 
 impl TcpConfig {
-    /// Sets [`dial_wait_max`](Self#structfield.dial_wait_max), the timeout of an attempt to
-    /// connect.
-    #[must_use]
-    pub fn connect_timeout(self, timeout: Duration) -> Self {
-        self.dial_wait_max(timeout)
-    }
-
-    /// Sets [`handshake_wait_max`](Self#structfield.handshake_wait_max), the timeout of the
-    /// handshake on an accepted connection.
-    #[must_use]
-    pub fn handshake_timeout(self, timeout: Duration) -> Self {
-        self.handshake_wait_max(timeout)
-    }
-
-    /// Sets [`reconnect_wait_min`](Self#structfield.reconnect_wait_min), the initial bound of the
-    /// reconnect backoff.
-    #[must_use]
-    pub fn backoff_min(self, backoff: Duration) -> Self {
-        self.reconnect_wait_min(backoff)
-    }
-
-    /// Sets [`reconnect_wait_max`](Self#structfield.reconnect_wait_max), the maximum reconnect
-    /// backoff.
-    #[must_use]
-    pub fn backoff_max(self, backoff: Duration) -> Self {
-        self.reconnect_wait_max(backoff)
-    }
-
-    /// Sets [`silence_max`](Self#structfield.silence_max), the time after which a connection
-    /// without activity is closed.
-    #[must_use]
-    pub fn idle_timeout(self, timeout: Duration) -> Self {
-        self.silence_max(timeout)
-    }
-
     fn check_backoff(&self) -> Result<(), OptionError> {
-        let min = self.reconnect_wait_min;
-        let max = self.reconnect_wait_max;
+        let min = self.backoff_min;
+        let max = self.backoff_max;
         if max < min {
-            let problem =
-                format!("is {max:?}; it must not be below reconnect_wait_min, which is {min:?}");
-            return Err(OptionError::new("reconnect_wait_max", problem));
+            let problem = format!("is {max:?}; it must not be below backoff_min, which is {min:?}");
+            return Err(OptionError::new("backoff_max", problem));
         }
         Ok(())
     }

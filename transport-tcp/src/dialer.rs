@@ -68,18 +68,15 @@ struct Dialled {
 /// costs little time while the peer restarts at another address, and a slow address is still
 /// reached eventually.
 const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_millis(250);
-/// Growth of the timeout per resolved address. Only `dial_wait_max` limits an attempt.
+/// Growth of the timeout per resolved address. Only `connect_timeout` limits an attempt.
 const ADDRESS_TIMEOUTS: Backoff = Backoff::new(ADDRESS_TIMEOUT_MIN, Duration::MAX);
 
 impl Dialer {
     /// Runs the reconnect loop until the task is aborted.
     pub(crate) async fn run(self) {
         let config = &self.registry.config;
-        let mut backoff = JitteredBackoff::new(
-            config.reconnect_wait_min,
-            config.reconnect_wait_max,
-            self.jitter_seed(),
-        );
+        let mut backoff =
+            JitteredBackoff::new(config.backoff_min, config.backoff_max, self.jitter_seed());
         let mut address_changes = self.addresses.watch();
         let mut peer_starts = self.registry.watch_incarnations(self.peer);
         let mut address_timeout = ADDRESS_TIMEOUT_MIN;
@@ -91,7 +88,7 @@ impl Dialer {
                 lifetime = self.attempt(&sources, address_timeout, &mut was_connected) => {
                     address_timeout = if lifetime.is_zero() { ADDRESS_TIMEOUTS.after(address_timeout) } else { ADDRESS_TIMEOUT_MIN };
                     // A connection that breaks at once does not count as a success.
-                    if lifetime > config.reconnect_wait_max {
+                    if lifetime > config.backoff_max {
                         backoff.reset();
                     }
                     tokio::select! {
@@ -189,7 +186,7 @@ impl Dialer {
         sources: &Sources,
         address_timeout: Duration,
     ) -> Result<Dialled, CloseReason> {
-        let deadline = Instant::now() + self.registry.config.dial_wait_max;
+        let deadline = Instant::now() + self.registry.config.connect_timeout;
         let candidates = self.addresses.candidates(sources);
         let mut close_reason = CloseReason::NoAddress {
             address: String::new(),
@@ -243,7 +240,7 @@ impl Dialer {
         deadline: Instant,
     ) -> Result<Dialled, CloseReason> {
         let timed_out = || CloseReason::HandshakeTimeout {
-            wait_max: self.registry.config.dial_wait_max,
+            wait_max: self.registry.config.connect_timeout,
         };
         let resolved = timeout_at(deadline, self.streams.resolve(name))
             .await
@@ -391,7 +388,7 @@ impl Dialer {
         if is_problem
             && self
                 .addresses
-                .record_outage(reason(), self.registry.config.silence_max)
+                .record_outage(reason(), self.registry.config.idle_timeout)
         {
             warn!(%peer, address, reason = %close_reason, "peer is unreachable; start it there, or correct its address");
         }
@@ -434,7 +431,7 @@ impl Dialer {
         process: &DialledProcess,
         pongs: watch::Sender<u64>,
     ) -> CloseReason {
-        let idle_timeout = self.registry.config.silence_max;
+        let idle_timeout = self.registry.config.idle_timeout;
         let idle = IdleTimer::default();
         let Handshake {
             encoder,

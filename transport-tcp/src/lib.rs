@@ -79,7 +79,6 @@ mod backoff;
 mod batch;
 mod caller;
 mod close_reason;
-mod compat;
 mod config;
 mod decoder;
 mod dialer;
@@ -106,9 +105,6 @@ mod tcp;
 #[cfg(feature = "tls")]
 mod tls;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "a released name")]
-pub use compat::Options;
 pub use config::TcpConfig;
 pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Resolver, Secret};
 pub use peers::Peers;

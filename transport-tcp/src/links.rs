@@ -204,7 +204,7 @@ impl Links {
 
     pub(crate) fn connections(&self) -> Vec<PeerConnection> {
         let problem = |reason| PeerRefusal {
-            kind: PeerRefusalKind::OutOfReach,
+            kind: PeerRefusalKind::Unreachable,
             reason,
         };
         let connection = |(peer, link): (&NodeId, &Link)| PeerConnection {

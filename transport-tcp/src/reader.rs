@@ -61,7 +61,7 @@ impl Reader {
             registry
                 .inbox
                 .inbox_sender(peer, purpose, registry.config.inbox_bytes_max);
-        let idle_timeout = registry.config.silence_max;
+        let idle_timeout = registry.config.idle_timeout;
         let registry = Arc::clone(registry);
         Self {
             registry,

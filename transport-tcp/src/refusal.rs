@@ -168,7 +168,7 @@ pub(crate) const fn kind_of(code: u8) -> PeerRefusalKind {
         2 => PeerRefusalKind::Cluster,
         3 => PeerRefusalKind::Engine,
         4 => PeerRefusalKind::WrongNode,
-        5 => PeerRefusalKind::Stranger,
+        5 => PeerRefusalKind::UnknownPeer,
         6 => PeerRefusalKind::SameNode,
         7 => PeerRefusalKind::SameStore,
         8 => PeerRefusalKind::Feature,

@@ -197,7 +197,7 @@ impl Registry {
             }
             Arc::clone(dialled)
         };
-        let wait_max = PROBE_TIMEOUT.min(self.config.handshake_wait_max / 2);
+        let wait_max = PROBE_TIMEOUT.min(self.config.handshake_timeout / 2);
         if dialled.is_running(wait_max).await {
             Some(dialled)
         } else {

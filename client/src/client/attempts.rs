@@ -27,8 +27,8 @@ pub(crate) struct Attempts {
 impl Attempts {
     /// Starts a request at position `first` in a list of `members` members.
     pub(crate) fn new(config: &ClientConfig, first: usize, members: usize) -> Self {
-        let deadline = Time::ZERO + config.deadline.min(DEADLINE_MAX);
-        let backoff = Backoff::new(config.pause, BACKOFF_MAX);
+        let deadline = Time::ZERO + config.request_timeout.min(DEADLINE_MAX);
+        let backoff = Backoff::new(config.backoff, BACKOFF_MAX);
         let retry =
             Retry::new(RetrySafety::Idempotent, deadline, backoff).round_robin(first, members);
         Self {
@@ -147,10 +147,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unavailable_members_back_off_only_after_full_round() {
-        for pause in [ClientConfig::default().pause, BACKOFF_MAX, Duration::MAX] {
+        for pause in [ClientConfig::default().backoff, BACKOFF_MAX, Duration::MAX] {
             let config = ClientConfig {
-                pause,
-                deadline: Duration::MAX,
+                backoff: pause,
+                request_timeout: Duration::MAX,
                 ..ClientConfig::default()
             };
             let mut attempts = Attempts::new(&config, 0, 3);

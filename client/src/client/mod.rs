@@ -388,7 +388,7 @@ impl Shared {
         }
         // A session may expire before its first command arrives. Each new session must outlast all
         // earlier attempts, or that could repeat forever.
-        let idle_max = self.config.session_idle_max.max(attempts.elapsed());
+        let idle_max = self.config.session_timeout.max(attempts.elapsed());
         let idle_max_ms = u64::try_from(idle_max.as_millis()).unwrap_or(u64::MAX);
         let id = loop {
             // Retrying is harmless, because an unused session expires.
@@ -495,8 +495,8 @@ impl Shared {
                 reason: "the client knows no member; configure at least one address".to_owned(),
             });
         };
-        let limit = left.min(self.config.attempt_max);
-        let delay = self.config.attempt_max / 2;
+        let limit = left.min(self.config.attempt_timeout);
+        let delay = self.config.attempt_timeout / 2;
         let began = self.members.now();
         let mut first = pin!(self.ask(&member, &request, limit));
         if limit <= delay || !hedge::is_allowed(&request) {

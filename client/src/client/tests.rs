@@ -78,8 +78,8 @@ async fn expired_session_reopening_respects_deadline() {
     let member: Arc<dyn Endpoint> = Arc::new(ExpiringSessions::default());
     let minute = Duration::from_secs(60);
     let config = ClientConfig {
-        attempt_max: minute,
-        session_idle_max: minute,
+        attempt_timeout: minute,
+        session_timeout: minute,
         ..ClientConfig::default()
     };
     let client = Client::<Sum>::with_config([(NodeId(1), member)], config.clone());
@@ -91,7 +91,7 @@ async fn expired_session_reopening_respects_deadline() {
     let (ended, after) = first.await.unwrap();
     assert!(matches!(ended, Err(Error::NoLeader { .. })), "{ended:?}");
     assert!(
-        after <= config.deadline + Duration::from_millis(10),
+        after <= config.request_timeout + Duration::from_millis(10),
         "the request ended after {after:?}"
     );
     assert!(second.await.unwrap().is_err());
@@ -140,14 +140,13 @@ async fn session_timeout_below_round_trip_reopens_once() {
     for (idle_max_ms, round_trip_ms, sessions) in
         [(1, 2, 2), (1, 5000, 2), (100, 100, 2), (101, 100, 1)]
     {
-        let [session_idle_max, round_trip] =
-            [idle_max_ms, round_trip_ms].map(Duration::from_millis);
+        let [session_timeout, round_trip] = [idle_max_ms, round_trip_ms].map(Duration::from_millis);
         let member = Arc::new(HighLatency {
             round_trip,
             expiries: Vec::new().into(),
         });
         let config = ClientConfig {
-            session_idle_max,
+            session_timeout,
             ..ClientConfig::default()
         };
         let client =
@@ -156,7 +155,7 @@ async fn session_timeout_below_round_trip_reopens_once() {
         assert_eq!(
             member.expiries.lock().unwrap().len(),
             sessions,
-            "{session_idle_max:?}, {round_trip:?}"
+            "{session_timeout:?}, {round_trip:?}"
         );
     }
 }
@@ -193,7 +192,7 @@ impl Endpoint for Slow {
 fn slow() -> (Client<Sum>, ClientConfig) {
     let member: Arc<dyn Endpoint> = Arc::new(Slow);
     let config = ClientConfig {
-        attempt_max: Duration::from_secs(60),
+        attempt_timeout: Duration::from_secs(60),
         ..ClientConfig::default()
     };
     (
@@ -207,7 +206,7 @@ async fn error_by_deadline<T>(
     config: &ClientConfig,
     ask: impl Future<Output = Result<T, Error>>,
 ) -> Error {
-    let asked = timeout(config.deadline + Duration::from_millis(10), ask).await;
+    let asked = timeout(config.request_timeout + Duration::from_millis(10), ask).await;
     asked
         .expect("the request ends by its deadline")
         .err()
@@ -247,7 +246,7 @@ async fn wrong_address_is_reported_as_unreachable() {
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
     let config = ClientConfig {
-        deadline: Duration::from_secs(1),
+        request_timeout: Duration::from_secs(1),
         ..ClientConfig::default()
     };
     let client =
@@ -269,14 +268,14 @@ async fn wrong_address_is_reported_as_unreachable() {
 async fn option_out_of_range_is_refused_by_name() {
     let member: Arc<dyn Endpoint> = Arc::new(ExpiringSessions::default());
     let config = ClientConfig {
-        attempt_max: Duration::ZERO,
+        attempt_timeout: Duration::ZERO,
         ..ClientConfig::default()
     };
     let refused = Client::<Sum>::with_config([(NodeId(1), member)], config)
         .query(&())
         .await
         .unwrap_err();
-    let text = "attempt_max is 0ns; it may be";
+    let text = "attempt_timeout is 0ns; it may be";
     assert!(
         matches!(&refused, Error::Refused { reason } if reason.contains(text)),
         "{refused}"

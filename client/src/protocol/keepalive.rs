@@ -26,7 +26,7 @@ pub fn enable_keepalive(stream: &TcpStream) {
         .with_interval(PROBE_INTERVAL);
     #[cfg(unix)]
     let probes = probes.with_retries(PROBES);
-    // If this fails, the idle timeout `idle_max` closes the connection later.
+    // If this fails, the idle timeout `idle_timeout` closes the connection later.
     let _ = socket.set_tcp_keepalive(&probes);
     #[cfg(any(target_os = "linux", target_os = "android"))]
     let _ = socket.set_tcp_user_timeout(Some(USER_TIMEOUT));

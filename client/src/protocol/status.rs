@@ -49,14 +49,14 @@ const KINDS: [PeerRefusalKind; 13] = [
     PeerRefusalKind::Cluster,
     PeerRefusalKind::Engine,
     PeerRefusalKind::WrongNode,
-    PeerRefusalKind::Stranger,
+    PeerRefusalKind::UnknownPeer,
     PeerRefusalKind::SameNode,
     PeerRefusalKind::SameStore,
     PeerRefusalKind::Feature,
     PeerRefusalKind::Secret,
     PeerRefusalKind::Certificate,
     PeerRefusalKind::Encryption,
-    PeerRefusalKind::OutOfReach,
+    PeerRefusalKind::Unreachable,
 ];
 
 // The encodings of the structs. These belong to other crates, so they cannot implement `Wire` here.
@@ -82,7 +82,7 @@ wire!(StatusFields for Status {
     connections as List<ConnectionFields>,
     refused_stores as List<StoreRefusalFields>,
     removed as Optional<RemovalFields>,
-    notes as List<Text>,
+    warnings as List<Text>,
     stopped as Optional<Text>,
 });
 wire!(ProgressFields for PeerProgress { peer, matched, next, inflight_bytes as Size, needs_snapshot as Flag });
@@ -259,7 +259,7 @@ mod tests {
 
     fn full() -> Status {
         let refusal = PeerRefusal {
-            kind: PeerRefusalKind::OutOfReach,
+            kind: PeerRefusalKind::Unreachable,
             reason: "no such host".into(),
         };
         let connection = |peer, reach, refusal| PeerConnection {
@@ -303,7 +303,7 @@ mod tests {
                 at: Index(8),
                 told_by: Some(NodeId(2)),
             }),
-            notes: vec!["a warning".to_owned()],
+            warnings: vec!["a warning".to_owned()],
             stopped: Some("its disk is full".into()),
         }
     }

@@ -30,13 +30,11 @@ options! {
         /// responses over 64 KiB. A response whose half is exhausted is dropped, and its client
         /// retries.
         answers_bytes_max: usize = [64 MiB] in [0 ..],
-        /// Idle timeout: a connection without requests for this duration is closed. Set by
-        /// [`idle_timeout`](Self::idle_timeout).
-        idle_max: Duration = [10 min] in [1 ms ..],
+        /// Idle timeout: a connection without requests for this duration is closed.
+        idle_timeout: Duration = [10 min] in [1 ms ..],
         /// I/O timeout of each of these steps: the handshake, reading the first 64 KiB of a request
-        /// that has begun, reading the remainder, and writing a response. Set by
-        /// [`io_timeout`](Self::io_timeout).
-        frame_max: Duration = [10 s] in [1 ms ..],
+        /// that has begun, reading the remainder, and writing a response.
+        io_timeout: Duration = [10 s] in [1 ms ..],
         /// Address at which clients reach this listener, as `host:port`. Health checks report it,
         /// and the clients of partitions and the program `quorate` find the node by it. The
         /// default is the bound address; `0.0.0.0` stands for the host of the peer address.
@@ -58,20 +56,6 @@ impl ClientListenerConfig {
         }
         self
     }
-
-    /// Sets [`idle_max`](Self#structfield.idle_max), the time after which a connection without
-    /// requests is closed.
-    #[must_use]
-    pub fn idle_timeout(self, timeout: Duration) -> Self {
-        self.idle_max(timeout)
-    }
-
-    /// Sets [`frame_max`](Self#structfield.frame_max), the timeout of the handshake and of reading
-    /// or writing a frame.
-    #[must_use]
-    pub fn io_timeout(self, timeout: Duration) -> Self {
-        self.frame_max(timeout)
-    }
 }
 
 #[cfg(test)]
@@ -88,14 +72,5 @@ mod tests {
             .bytes_max(32 << 20)
             .answers_bytes_max(12 << 20);
         assert_eq!(config().within_memory(Some(96 << 20)), lowered);
-    }
-
-    #[test]
-    fn alternative_setters_set_their_fields() {
-        let [idle, io] = [1, 2].map(Duration::from_secs);
-        let config = ClientListenerConfig::default()
-            .idle_timeout(idle)
-            .io_timeout(io);
-        assert_eq!((config.idle_max, config.frame_max), (idle, io));
     }
 }

@@ -282,7 +282,7 @@ async fn next_frame(
     let mut header = [0; HEADER_BYTES];
     let mut reading = pin!(reader.read_exact(&mut header));
     loop {
-        let read = timeout(limits.config.idle_max, &mut reading).await;
+        let read = timeout(limits.config.idle_timeout, &mut reading).await;
         in_flight.remove_ended();
         match read {
             Ok(read) => {
@@ -305,12 +305,12 @@ async fn next_frame(
             .await;
     }
     let mut contents = vec![0; len.min(SMALL_BYTES_MAX)];
-    with_timeout(limits.config.frame_max, reader.read_exact(&mut contents)).await?;
+    with_timeout(limits.config.io_timeout, reader.read_exact(&mut contents)).await?;
     // Reserve only after the first bytes: a client that announces a large frame and sends little
     // must not hold budget.
     let permit = limits.requests.reserve(len).await?;
     with_timeout(
-        limits.config.frame_max,
+        limits.config.io_timeout,
         read_rest(reader, &mut contents, len),
     )
     .await?;
@@ -342,9 +342,9 @@ async fn write(
         // the longer timeout.
         is_for_backup |= matches!(reservation, Reservation::Chunk(_));
         let max = if is_for_backup {
-            config.idle_max
+            config.idle_timeout
         } else {
-            config.frame_max
+            config.io_timeout
         };
         if with_timeout(max, write_flushed(&mut writer, &frame))
             .await

@@ -418,7 +418,7 @@ impl Shared {
                 .ok()??;
             Some((admitted, socket))
         };
-        let Ok(Some((admitted, socket))) = timeout(config.frame_max, handshake).await else {
+        let Ok(Some((admitted, socket))) = timeout(config.io_timeout, handshake).await else {
             return;
         };
         let (permission, (service, _permit)) = admitted;
@@ -435,7 +435,7 @@ impl Shared {
             config, responses, ..
         } = &*self.limits;
         loop {
-            let contents = timeout(config.idle_max, read_frame(&mut socket, OVERHEAD_BYTES))
+            let contents = timeout(config.idle_timeout, read_frame(&mut socket, OVERHEAD_BYTES))
                 .await
                 .ok()?
                 .ok()?;
@@ -454,7 +454,7 @@ impl Shared {
                 }),
             };
             let (frame, _share) = outgoing(number, true, (None, reply), None, "", responses);
-            timeout(config.frame_max, write_flushed(&mut socket, &frame))
+            timeout(config.io_timeout, write_flushed(&mut socket, &frame))
                 .await
                 .ok()?
                 .ok()?;

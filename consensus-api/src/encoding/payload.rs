@@ -73,15 +73,14 @@ pub trait Payload: Sized + Send + 'static {
 
     /// Encodes and decodes the value, and compares the result with the value wherever the encoding
     /// can. For conformance tests.
-    #[doc(hidden)]
     fn round_trip(self) -> Result<Self, PayloadError> {
         Self::decode(self.into_bytes()?)
     }
 
     /// Returns the schema of the encoding, by which members check that they can decode each other's
-    /// commands. Unknown by default.
-    #[doc(hidden)]
-    fn form() -> PayloadSchema {
+    /// commands. quorate derives it for serde types. Other implementations keep the default, which
+    /// is an unknown schema.
+    fn schema() -> PayloadSchema {
         PayloadSchema::default()
     }
 }
@@ -138,7 +137,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
         decode_equal(&self, &bytes, mismatch)
     }
 
-    fn form() -> PayloadSchema {
+    fn schema() -> PayloadSchema {
         PayloadSchema::of::<Self>()
     }
 }

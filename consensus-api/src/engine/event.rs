@@ -120,9 +120,8 @@ pub enum Event<'a, M> {
     /// The deadline of [`Engine::deadline`](crate::Engine::deadline) has passed.
     Tick,
     /// A flush: no entries were proposed that could piggyback the [unsent commit
-    /// index](crate::Engine::has_news), so the engine must send the index in a message of its own.
-    #[doc(alias("idle", "flush"))]
-    Lull,
+    /// index](crate::Engine::has_unsent_commit), so the engine must send the index in a message of its own.
+    FlushCommit,
 }
 
 /// The node's report that it sent the entries `first ..= last` to a peer.

@@ -102,14 +102,13 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         true
     }
 
-    /// Returns whether the engine has an unsent update, such as a higher commit index, that the
-    /// next entries could piggyback. Must be cheap.
+    /// Returns whether the engine has a commit index that it has not sent, and that the next
+    /// entries could piggyback. Must be cheap.
     ///
     /// If so, the node first yields to the clients that it has just responded to, because they
-    /// often propose again at once. The node then flushes the update with [`Event::Lull`], after
+    /// often propose again at once. The node then flushes the index with [`Event::FlushCommit`], after
     /// which this method must return `false`.
-    #[doc(alias = "commit index")]
-    fn has_news(&self) -> bool {
+    fn has_unsent_commit(&self) -> bool {
         false
     }
 
@@ -139,10 +138,6 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
         crate::quorum::majority(self.membership().voters().len())
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "has no effect; it is never called")]
-    fn prefetch_parts(&self) {}
-
     /// Returns how many voters must store an entry before it is committed. The default is a
     /// majority. The node uses this number to reject a membership change that would leave too few
     /// reachable voters.
@@ -158,7 +153,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// The node rejects a membership change that would leave too few reachable voters. A voter
     /// counts as reachable if this method returns `Some(true)`, which is the default, and the voter
     /// responds to the node's own probe.
-    fn hears(&self, member: NodeId) -> Option<bool> {
+    fn is_reachable(&self, member: NodeId) -> Option<bool> {
         let _ = member;
         Some(true)
     }
@@ -175,9 +170,9 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// That is the case if the replica is a leader or follows a leader, its whole log is committed,
     /// and no request is in progress. A leader also requires every responsive member to be up to
     /// date. A host may withhold [`Event::Tick`] from a quiescent replica, and call
-    /// [`hear_pulse`](Self::hear_pulse) instead. The default returns `false`.
-    #[doc(alias("quiesce", "hibernate"))]
-    fn may_rest(&self) -> bool {
+    /// [`record_host_heartbeat`](Self::record_host_heartbeat) instead. The default returns `false`.
+    #[doc(alias = "hibernate")]
+    fn may_quiesce(&self) -> bool {
         false
     }
 
@@ -194,7 +189,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// A follower counts the host heartbeat as leader contact if `member` is its leader. A leader
     /// counts it for check-quorum. A host heartbeat may only delay elections and stepping down; a
     /// lease must never depend on it.
-    fn hear_pulse(&mut self, member: NodeId, at: Time) {
+    fn record_host_heartbeat(&mut self, member: NodeId, at: Time) {
         let _ = (member, at);
     }
 
@@ -239,7 +234,7 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     /// Decides whether this member campaigns early after its start. If `is_first`, the member
     /// campaigns almost immediately; otherwise it waits for a full election timeout. A host uses
     /// this method to spread the leaders of its groups.
-    fn hasten_election(&mut self, now: Time, is_first: bool) {
+    fn campaign_early(&mut self, now: Time, is_first: bool) {
         let _ = (now, is_first);
     }
 

@@ -3,8 +3,8 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod election_timers;
-pub(crate) mod handover;
 pub(crate) mod heartbeat_timer;
+pub(crate) mod leadership_transfer;
 pub(crate) mod membership_change;
 pub(crate) mod prng;
 pub(crate) mod read_queue;

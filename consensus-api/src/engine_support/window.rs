@@ -75,13 +75,6 @@ impl Window {
             .sum::<usize>();
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `free_range`, which does not visit every frame")]
-    pub fn free_where(&mut self, has_arrived: impl Fn(&InFlight) -> bool) {
-        self.frames.retain(|frame| !has_arrived(frame));
-        self.bytes = self.frames.iter().map(|frame| frame.bytes).sum();
-    }
-
     /// Treats all frames in flight as lost. Returns the first index of the oldest frame, if any.
     pub fn lose_all(&mut self) -> Option<Index> {
         let first = self.frames.front().map(|frame| frame.first);

@@ -373,7 +373,6 @@ impl Membership {
 
     /// Returns whether `other` is an unmodified clone of this membership. Unlike `==`, this method
     /// compares no members.
-    #[doc(hidden)]
     #[inline]
     pub fn is_clone_of(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.sets, &other.sets) && self.effective_from == other.effective_from

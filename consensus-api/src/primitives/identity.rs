@@ -62,19 +62,16 @@ impl ClusterName {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub [u8; 16]);
 
-impl ClusterId {
-    /// Returns the first half of the ID.
-    #[doc(hidden)]
-    pub fn lineage(self) -> Lineage {
-        Lineage(std::array::from_fn(|at| self.0[at]))
-    }
-}
-
 /// The first half of a [`ClusterId`]. The recovered map of a partitioned cluster has a new ID with
 /// the same lineage.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lineage(pub [u8; 8]);
+
+impl From<ClusterId> for Lineage {
+    fn from(id: ClusterId) -> Self {
+        Self(std::array::from_fn(|at| id.0[at]))
+    }
+}
 
 /// The name an engine writes into log headers and handshakes, such as `raft`. At most 32 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

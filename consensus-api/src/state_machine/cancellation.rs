@@ -32,15 +32,13 @@ impl Cancellation {
         Ok(())
     }
 
-    /// Cancels the work.
-    #[doc(hidden)]
+    /// Cancels the work. The node calls this method when it stops, and a test of the work may too.
     pub fn cancel(&self) {
         self.0.store(true, Relaxed);
     }
 
     /// Runs `work` on a wrapper of `stream`, whose reads and writes fail after the cancellation.
     /// Fails after the cancellation even if `work` has ignored those errors.
-    #[doc(hidden)]
     pub fn guard<S, E: From<io::Error>>(
         &self,
         stream: S,

@@ -341,8 +341,8 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
-    /// Returns the database of a state on disk. Only `OnDisk` implements this method.
-    #[doc(hidden)]
+    /// Returns the database of a state on disk. Only `OnDisk` implements this method; keep the
+    /// default.
     fn database(&self) -> Option<Arc<dyn Database<Self>>>
     where
         Self: Sized,

@@ -22,7 +22,7 @@ pub struct RecoveredGroups {
     /// still run on other hosts.
     pub is_substitute: bool,
     /// Warnings for the operator about what recovery repaired.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The storage for the logs of all groups of a host. The logs may share files and fsyncs.

@@ -25,7 +25,7 @@ pub struct Recovered {
     #[doc(alias("quarantine", "replaced"))]
     pub is_substitute: bool,
     /// Warnings for the operator about what recovery repaired, such as a truncated torn tail.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The level of free disk space that a log reports.
@@ -33,30 +33,27 @@ pub struct Recovered {
 #[doc(alias("free space", "disk full", "quota"))]
 pub enum DiskSpace {
     /// Enough space for all writes.
-    Ample,
+    Enough,
     /// Enough space only for the entries in flight. The node stops proposing.
-    Scarce,
+    Low,
     /// Enough space only for hard state and compactions, for which every log must reserve space.
     /// The node also stops accepting entries from other members, because its votes and the
     /// compactions that free space would queue behind those entries.
-    Spent,
+    Exhausted,
 }
 
 impl DiskSpace {
     /// Returns the operator's warning for the change from `before` to this level, if any.
-    #[doc(hidden)]
-    pub fn note_of_change(self, before: Self) -> Option<&'static str> {
+    pub fn warning_of_change(self, before: Self) -> Option<&'static str> {
         match self {
             level if level == before => None,
-            Self::Ample => Some("the disk has room again: requests are accepted"),
-            Self::Spent => Some(
+            Self::Enough => Some("the disk has room again: requests are accepted"),
+            Self::Exhausted => Some(
                 "the disk is full, the reserve included: entries from other members are refused, too",
             ),
             // Entries from other members are accepted again.
-            Self::Scarce if before == Self::Spent => None,
-            Self::Scarce => {
-                Some("the disk is full: requests are refused until there is room again")
-            }
+            Self::Low if before == Self::Exhausted => None,
+            Self::Low => Some("the disk is full: requests are refused until there is room again"),
         }
     }
 }
@@ -76,7 +73,7 @@ impl DiskSpace {
 /// 3. **Poisoned.** After a failed write or sync, nothing more is reported durable and nothing is
 ///    retried. Every later call fails.
 /// 4. **A torn write is not corruption.** A torn tail that was never acknowledged is truncated and
-///    reported in [`Recovered::notes`], and the node starts. Corruption of acknowledged data is
+///    reported in [`Recovered::warnings`], and the node starts. Corruption of acknowledged data is
 ///    never truncated: it is an error that names the file, the offset and the indices.
 /// 5. **Attached.** The log of another cluster, node or engine is rejected. Nothing is read or
 ///    written before [`attach`](Self::attach), which is called once.
@@ -136,10 +133,10 @@ pub trait LogStorage: Send + 'static {
     /// written once space is available. A full disk that is reported by this method is not a
     /// failure: promise 3 of the contract applies only to writes that have started.
     ///
-    /// The default returns [`DiskSpace::Ample`], which suits an in-memory storage, and a storage
+    /// The default returns [`DiskSpace::Enough`], which suits an in-memory storage, and a storage
     /// that fails when its disk is full.
     fn room(&self) -> DiskSpace {
-        DiskSpace::Ample
+        DiskSpace::Enough
     }
 
     /// Adds the disk usage and the current faults, such as corruption, to a health check. Must not
@@ -175,10 +172,6 @@ pub trait LogStorage: Send + 'static {
     /// Returns a reader that is independent of the writer. Must be cheap. Called after
     /// [`attach`](Self::attach).
     fn reader(&self) -> Self::Reader;
-
-    #[doc(hidden)]
-    #[deprecated(note = "has no effect; it is never called")]
-    fn prefetch_parts(&self) {}
 
     /// Returns the snapshot storage of this log. With the default, [`NoSnapshots`], the log is
     /// never compacted and grows without bound.

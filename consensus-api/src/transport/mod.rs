@@ -114,7 +114,7 @@ pub enum TransportEvent {
     /// Frames from or to this peer are arriving slowly, so heartbeats may wait behind them. The
     /// event is optional. Repeat it about every 50 ms while the receiver gets further bytes.
     ///
-    /// The event counts as contact with the peer, for at most `request_deadline` after its last
+    /// The event counts as contact with the peer, for at most `request_timeout` after its last
     /// message. A false report is safe, but delays an election.
     Transmitting(NodeId),
 }
@@ -200,7 +200,7 @@ pub enum PeerRefusalKind {
     /// A different node listens at the peer's address.
     WrongNode,
     /// The dialling node is an unknown peer to the listening node.
-    Stranger,
+    UnknownPeer,
     /// Two processes use the same node ID.
     SameNode,
     /// One node runs on a copy of the other's disk.
@@ -215,7 +215,7 @@ pub enum PeerRefusalKind {
     Encryption,
     /// The peer has been unreachable for a while: nothing listens at its address, or the address
     /// does not resolve.
-    OutOfReach,
+    Unreachable,
     /// A reason that this version does not know.
     Other,
 }

@@ -18,14 +18,6 @@ fn lose_all_returns_first_index_to_resend() {
 }
 
 #[test]
-#[allow(deprecated, reason = "existing engines may call the method")]
-fn free_where_frees_only_matching_frames() {
-    let mut window = with_2_frames();
-    window.free_where(|frame| frame.first == Index(5));
-    assert_eq!((window.frames().count(), window.bytes()), (1, 10));
-}
-
-#[test]
 fn flow_limits_that_allow_no_frame_are_rejected() {
     let check = |inflight_frames_max, inflight_bytes_max| {
         FlowLimits {

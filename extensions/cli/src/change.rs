@@ -109,7 +109,7 @@ pub(crate) async fn execute(
                 explain(&error)
                     .with_context("nothing was changed, because the members cannot be read")
             })?;
-            let warning = removal_warning(&members, *id, *force, &unfit_nodes(admin).await);
+            let warning = removal_warning(&members, *id, *force, &unhealthy_nodes(admin).await);
             confirm(warning.as_deref(), options)?;
             let removed = if *force {
                 admin.force_remove(*id).await
@@ -196,14 +196,14 @@ async fn current_leader(admin: &AdminClient) -> Option<NodeId> {
 
 /// Returns the voters that could not take over. With an earlier release, returns the nodes that the
 /// leader cannot reach.
-async fn unfit_nodes(admin: &AdminClient) -> Vec<NodeId> {
+async fn unhealthy_nodes(admin: &AdminClient) -> Vec<NodeId> {
     if let Ok(health) = admin.health().await
         && health
             .members
             .iter()
             .all(|member| !matches!(member.contact, Contact::Connected { .. }))
     {
-        let fit = health.fit_voters();
+        let fit = health.healthy_voters();
         return health
             .members
             .iter()
@@ -231,7 +231,7 @@ fn removal_warning(
     members: &Membership,
     id: NodeId,
     forced: bool,
-    unfit_nodes: &[NodeId],
+    unhealthy_nodes: &[NodeId],
 ) -> Option<String> {
     let remaining: Vec<&NodeId> = members
         .voters()
@@ -244,7 +244,7 @@ fn removal_warning(
     let count = remaining.len();
     let reachable = remaining
         .iter()
-        .filter(|voter| !unfit_nodes.contains(voter))
+        .filter(|voter| !unhealthy_nodes.contains(voter))
         .count();
     if forced {
         return Some(format!(

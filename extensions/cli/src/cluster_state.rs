@@ -14,9 +14,10 @@ use program::{Explain, Explanation};
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
+use quorate::machine::Index;
 use quorate::machine::LogTime;
 use quorate::runtime::PlacementStatus;
-use quorate::{Error, Index, NodeId, Status};
+use quorate::{Error, NodeId, Status};
 use quorate_partitions::{Map, PartitionsAdmin};
 use tokio::time::{sleep, timeout};
 

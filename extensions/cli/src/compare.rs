@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate::NodeId;
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::host::GroupId;
 use quorate::internal::program_name;
-use quorate::{Index, NodeId};
+use quorate::machine::Index;
 use quorate_partitions::internal::is_log_of_recovered_map;
 use serde_json::{Value, json};
 

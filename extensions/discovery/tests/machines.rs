@@ -109,7 +109,7 @@ impl Fixture {
             .confirmed(RecoveryMode::AcceptMoved);
         let builder = Node::builder("site", assignment.node, assignment.members, Sum::default())
             .engine::<Raft>()
-            .config(NodeConfig::default().request_deadline(TIMEOUT / 3))
+            .config(NodeConfig::default().request_timeout(TIMEOUT / 3))
             .storage(FileLog::open_with_config(directory, log).unwrap())
             .transport(
                 listener
@@ -276,7 +276,7 @@ async fn machine_leaving_is_replaced_and_never_suspected() {
         survivor
             .node
             .status()
-            .notes
+            .warnings
             .into_iter()
             .find(|it| it.starts_with(&warning) && it.contains("suspected"))
     };
@@ -358,7 +358,7 @@ async fn discovery_dropped_adds_warning_to_node_status() {
     drop(discovery);
     let find_warning = async || {
         node.status()
-            .notes
+            .warnings
             .into_iter()
             .find(|warning| warning.starts_with("discovery has ended"))
     };

@@ -43,7 +43,6 @@ options! {
         /// the entry `*`, allows all names.
         host_whitelist: Vec<String> = [Vec::new()] in [any],
     }
-    ignored { busy_poll: bool = true, }
 }
 
 impl ServerConfig {

@@ -186,7 +186,7 @@ impl Gossip {
                 && connection
                     .refusal
                     .as_ref()
-                    .is_some_and(|refusal| refusal.kind == PeerRefusalKind::Stranger)
+                    .is_some_and(|refusal| refusal.kind == PeerRefusalKind::UnknownPeer)
         };
         let refusing = (self.connections)().into_iter().find(refuses)?.peer;
         if !may_be_removed {

@@ -42,7 +42,6 @@ mod any_replica;
 pub mod backup;
 mod builder;
 mod chunks;
-mod compat;
 mod config;
 mod context;
 mod directories;
@@ -90,8 +89,6 @@ consensus_api::mutation_module!();
 
 pub use admin::PartitionsAdmin;
 pub use builder::PartitionsBuilder;
-#[doc(hidden)]
-pub use compat::HostChannel;
 pub use config::{PartitionsConfig, PlannerConfig};
 pub use disk_partition::{DiskPartition, Page};
 pub use error::Error;

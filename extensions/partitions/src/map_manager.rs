@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use consensus_api::internal::Lineage;
-use consensus_api::{ClusterId, GroupId, Index, NodeId, StartError, Time};
+use consensus_api::{GroupId, Index, NodeId, StartError, Time};
 use futures::future::{select, try_join3};
 use node::{Host, Node, ReadLevel};
 
@@ -81,7 +81,7 @@ impl MapManager {
         if let Some(id) = replica.cluster_id()
             && has_data
         {
-            self.identity.set_lineage(id.lineage());
+            self.identity.set_lineage(id.into());
         }
         Ok(replica)
     }
@@ -240,7 +240,7 @@ impl MapManager {
         self.latest
             .own()
             .and(replica.cluster_id())
-            .map(ClusterId::lineage)
+            .map(Lineage::from)
     }
 
     /// Gives this host the lineage of `replica` whenever the newest map is from that replica. So

@@ -94,7 +94,7 @@ fn any_port() -> SocketAddr {
 
 fn connection(peer: u64, reach: ConnectionState, refusal: Option<&str>) -> PeerConnection {
     let refusal = refusal.map(|reason| PeerRefusal {
-        kind: PeerRefusalKind::OutOfReach,
+        kind: PeerRefusalKind::Unreachable,
         reason: reason.into(),
     });
     let address = format!("10.0.0.{peer}:7000").into();
@@ -138,7 +138,7 @@ fn leader() -> Status {
         ],
         refused_stores: Vec::new(),
         removed: None,
-        notes: Vec::new(),
+        warnings: Vec::new(),
         stopped: None,
     }
 }
@@ -154,7 +154,7 @@ fn leader_without_node_3() -> Status {
     Status {
         connections,
         peers,
-        notes: vec![reason.to_owned()],
+        warnings: vec![reason.to_owned()],
         ..leader()
     }
 }

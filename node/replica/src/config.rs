@@ -95,13 +95,13 @@ options! {
         /// [`NoLeader`](consensus_api::Error::NoLeader), or with
         /// [`Lagging`](consensus_api::Error::Lagging) if it waited for the state machine.
         #[doc(alias = "timeout")]
-        request_deadline: Duration = [5 s] in [2 ms ..= 1_000_000 days],
+        request_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
         /// Timeout of a membership change, including the catch-up of new members. A change that
         /// times out fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). It also
-        /// does if the node has no leader for `request_deadline`. Choose a value above the engine's
+        /// does if the node has no leader for `request_timeout`. Choose a value above the engine's
         /// own limit.
         #[doc(alias = "timeout")]
-        change_deadline: Duration = [15 min] in [100 ms ..],
+        membership_timeout: Duration = [15 min] in [100 ms ..],
         /// Maximum bytes of requests in flight on this node. Further requests wait.
         request_bytes_max: usize = [64 MiB] in [1 ..],
         /// Maximum size of a command in bytes. It must not exceed `request_bytes_max`, and must be
@@ -224,23 +224,10 @@ options! {
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
     }
-    ignored { thrifty: bool = true, }
     fits Self::check_consistency;
 }
 
 impl NodeConfig {
-    /// Sets [`request_deadline`](Self#structfield.request_deadline), which is a duration.
-    #[must_use]
-    pub fn request_timeout(self, timeout: Duration) -> Self {
-        self.request_deadline(timeout)
-    }
-
-    /// Sets [`change_deadline`](Self#structfield.change_deadline), which is a duration.
-    #[must_use]
-    pub fn membership_timeout(self, timeout: Duration) -> Self {
-        self.change_deadline(timeout)
-    }
-
     /// Adds a label to [`labels`](Self#structfield.labels).
     #[must_use]
     pub fn label(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
@@ -349,12 +336,12 @@ impl NodeConfig {
             );
             return invalid("election_timeout_max", problem);
         }
-        if self.request_deadline < max {
-            let deadline = self.request_deadline;
+        if self.request_timeout < max {
+            let deadline = self.request_timeout;
             let problem = format!(
                 "is {deadline:?}; it must not be below election_timeout_max, {max:?}: twice is usual"
             );
-            return invalid("request_deadline", problem);
+            return invalid("request_timeout", problem);
         }
         let command = self.command_bytes_max;
         if command > self.request_bytes_max {

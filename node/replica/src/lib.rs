@@ -26,7 +26,6 @@
 
 mod applier;
 mod cluster_version;
-mod compat;
 mod config;
 mod control_entry;
 #[cfg(test)]
@@ -63,17 +62,3 @@ pub use replica::{
 };
 pub use reply::{Reply, SessionAnswer};
 pub use status::{Removal, Status, StoreRefusal};
-
-// Deprecated names of earlier releases.
-#[allow(deprecated, reason = "released names")]
-pub use compat::{CompactionPolicy, Options, Start};
-
-// Released paths of the items in `internal`.
-#[doc(hidden)]
-pub use compat::{
-    APPLY_BEHIND, Activity, Announcement, AppliedEntries, Digesting, FRAME_OVERHEAD_BYTES,
-    NEEDS_DISK_STATE, NODE_STOPPED, NOOP_SESSION, PendingTimer, REPLACE_NODE, RUNTIME_GONE,
-    SHUT_DOWN, SharedOrigin, Skipped, SnapshotHeader, StoredOrigin, TIMER_SESSION, UNIQUE_SESSION,
-    Warnings, WritePipeline, approximate, byte_size, catch_panic, caught, initial_version,
-    outline_of_engine, panic_message, sentence, without_stores, write_initial_snapshot,
-};

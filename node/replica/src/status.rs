@@ -47,8 +47,8 @@ pub struct Status {
     pub removed: Option<Removal>,
     /// Warnings for the operator, such as repairs at startup and rejected peers. The list holds at
     /// most 32, with the newest last.
-    #[doc(alias("warnings", "alerts"))]
-    pub notes: Vec<String>,
+    #[doc(alias = "alerts")]
+    pub warnings: Vec<String>,
     /// The cause of the node's stop. `None` while it runs.
     pub stopped: Option<Arc<str>>,
 }
@@ -135,7 +135,7 @@ impl Status {
     /// Until then the node does not compact its log.
     pub fn snapshot_failure(&self) -> Option<&str> {
         let failure = self
-            .notes
+            .warnings
             .iter()
             .find_map(|note| SnapshotFailure::from_text(note))?;
         Some(failure.cause)
@@ -221,7 +221,7 @@ fn describe(peer: &PeerConnection, is_verbose: bool) -> String {
     } = peer;
     let refusal = refusal
         .as_ref()
-        .filter(|refusal| is_verbose || refusal.kind != PeerRefusalKind::OutOfReach);
+        .filter(|refusal| is_verbose || refusal.kind != PeerRefusalKind::Unreachable);
     let why = refusal
         .map(|refusal| format!(" ({})", refusal.reason))
         .unwrap_or_default();
@@ -270,7 +270,7 @@ pub(crate) mod tests {
             connections: vec![connection(2, ConnectionState::Open), connection(3, reach)],
             refused_stores: Vec::new(),
             removed: None,
-            notes: Vec::new(),
+            warnings: Vec::new(),
             stopped: None,
         }
     }

@@ -23,7 +23,7 @@ impl ServiceSignature {
     pub fn of<S: StateMachine>() -> Self {
         Self {
             name: type_name::<S>().to_owned(),
-            commands: S::Command::form(),
+            commands: S::Command::schema(),
         }
     }
 

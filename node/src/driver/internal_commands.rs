@@ -19,7 +19,7 @@ impl<E: Engine> Driver<E> {
         let ticket = ProposalTicket {
             waiter,
             permit: self.inputs.issuer.permit(0),
-            deadline: now + self.replica.config().request_deadline,
+            deadline: now + self.replica.config().request_timeout,
             timeline: None,
         };
         self.metrics.proposed(1, command.len());

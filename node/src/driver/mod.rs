@@ -222,7 +222,7 @@ impl<E: Engine> Driver<E> {
             self.timer.set_waker(task);
         }
         // A log without a thread of its own checks for free space when it is polled.
-        if self.log.room() != DiskSpace::Ample {
+        if self.log.room() != DiskSpace::Enough {
             self.inputs.force_log_poll();
         }
     }
@@ -230,7 +230,7 @@ impl<E: Engine> Driver<E> {
     /// Polls all event sources. Returns whether there are new events.
     fn collect(&mut self, takes_requests: bool) -> bool {
         // A log has something to report only while it writes or waits for free space.
-        let log = if self.replica.is_writing() || self.log.room() != DiskSpace::Ample {
+        let log = if self.replica.is_writing() || self.log.room() != DiskSpace::Enough {
             Some(&mut self.log)
         } else {
             None
@@ -267,7 +267,7 @@ impl<E: Engine> Driver<E> {
         let has_changed_activity = self.update_quiescence(*now);
         self.replica.defer_commit_notice(self.stopping.is_none());
         self.deadlines
-            .expire(*now, self.replica.config().request_deadline);
+            .expire(*now, self.replica.config().request_timeout);
         self.stop_if_quiet(*now);
         if let Some(snapshot_io) = &mut self.snapshot_io {
             snapshot_io.close(*now, self.replica.obsolete_snapshot_index(), |to| {
@@ -312,7 +312,7 @@ impl<E: Engine> Driver<E> {
     /// Ends a poll in which no work is left.
     fn idle(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
         // The engine has a commit index that it has not sent yet.
-        if self.replica.has_news() {
+        if self.replica.has_unsent_commit() {
             self.yield_once(cx);
         } else if self.has_just_quiesced() {
             return Poll::Ready(Exit::Quiesced);

@@ -49,7 +49,7 @@ impl<E: Engine> Driver<E> {
         if let Some(last) = requests.last() {
             self.batcher.follows_write = !matches!(last, Request::Read { .. });
         }
-        let deadline = now + self.replica.config().request_deadline;
+        let deadline = now + self.replica.config().request_timeout;
         for request in requests.drain(..) {
             let issuer = &self.inputs.issuer;
             let ticket = |waiter, bytes, started| {
@@ -224,7 +224,7 @@ impl<E: Engine> Driver<E> {
             self.replica.defer_commit_notice(false);
             self.replica.hand_over(now);
         }
-        let deadline = now + self.replica.config().request_deadline / 2;
+        let deadline = now + self.replica.config().request_timeout / 2;
         self.stopping.get_or_insert(Stopping {
             deadline,
             is_refusing: false,

@@ -338,7 +338,7 @@ pub(crate) fn status_of<E: Engine, P, R>(
         connections,
         refused_stores: replica.refused_stores(),
         removed: replica.removal(),
-        notes: replica.notes().to_vec(),
+        warnings: replica.warnings().to_vec(),
         stopped: None,
     }
 }

@@ -163,7 +163,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// database, and copies nothing.
     ///
     /// This needs no other node, so it also works without a leader. Only a node that knows a
-    /// leader and has applied nothing yet first tries to catch up, for at most `request_deadline`.
+    /// leader and has applied nothing yet first tries to catch up, for at most `request_timeout`.
     /// The snapshot takes as long as writing the state to disk, after any snapshot in progress.
     /// Dropping the future does not cancel a snapshot that has begun.
     ///

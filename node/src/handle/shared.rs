@@ -88,7 +88,7 @@ impl ServiceType {
             name: type_name::<S>(),
             machine_type: TypeId::of::<S>(),
             command_type: TypeId::of::<S::Command>(),
-            command_schema: S::Command::form,
+            command_schema: S::Command::schema,
             check_command: check_command::<S>,
         }
     }
@@ -155,7 +155,7 @@ impl NodeShared {
             batch_bytes_max: config.batch_bytes_max(),
             status,
             timing: config.timing(),
-            request_timeout: config.request_deadline,
+            request_timeout: config.request_timeout,
             clock,
             latencies,
             pool,

@@ -12,7 +12,7 @@ use crate::handle::Node;
 use crate::handle::request::Request;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Logs a warning for operators, and adds it to [`Status::notes`](crate::Status::notes). It is
+    /// Logs a warning for operators, and adds it to [`Status::warnings`](crate::Status::notes). It is
     /// meant for tasks that run beside the node.
     pub fn warn(&self, warning: impl Into<String>) {
         // A stopped node needs no warning.

@@ -17,9 +17,9 @@ options! {
         /// buffers, and a host heartbeat replaces the heartbeats of all such groups. With `false`,
         /// this host sends no host heartbeats and ignores those that it receives. Quiescence is
         /// also off if `election_timeout_min` is below four heartbeats.
-        rests: bool = [true] in [any],
+        quiesce: bool = [true] in [any],
         /// Idle time after which a group quiesces, in heartbeats.
-        rest_after_heartbeats: u32 = [10] in [2 ..= 10000],
+        quiesce_after_heartbeats: u32 = [10] in [2 ..= 10000],
         /// Maximum bytes of requests in flight in all groups together. Further requests wait. Each
         /// group also has its own limit.
         request_bytes_max: usize = [256 MiB] in [1 KiB ..= 64 GiB],
@@ -32,21 +32,5 @@ options! {
         /// Number of threads for the state machines that do not run on their group's task. Zero
         /// means one per processor. More threads are added while all of them are blocked.
         threads: usize = [0] in [0 ..= 1024],
-    }
-    ignored { paces: bool = true, }
-}
-
-impl HostConfig {
-    /// Sets [`rests`](Self#structfield.rests): whether idle groups quiesce.
-    #[must_use]
-    pub fn quiesce(self, is_enabled: bool) -> Self {
-        self.rests(is_enabled)
-    }
-
-    /// Sets [`rest_after_heartbeats`](Self#structfield.rest_after_heartbeats): the idle time after
-    /// which a group quiesces.
-    #[must_use]
-    pub fn quiesce_after_heartbeats(self, heartbeats: u32) -> Self {
-        self.rest_after_heartbeats(heartbeats)
     }
 }

@@ -98,12 +98,12 @@ pub struct HostStatus {
     /// Number of replicas that lead their group.
     pub leading: usize,
     /// Number of quiescent replicas.
-    pub resting: usize,
+    pub quiescent: usize,
     /// The transport's connections to the other hosts.
     pub connections: Vec<PeerConnection>,
     /// Warnings about the storage and the transport, with the newest last. Each group also has its
     /// own warnings.
-    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
     /// The cause of the host's stop. It is set as soon as the host begins to stop.
     pub stopped: Option<Arc<str>>,
 }
@@ -183,19 +183,19 @@ impl<D, E> Host<D, E> {
         HostStatus {
             groups: counts.running.load(Relaxed),
             leading: counts.leading.load(Relaxed),
-            resting: counts.quiescent.load(Relaxed),
+            quiescent: counts.quiescent.load(Relaxed),
             connections: self
                 .shared()
                 .with_transport(|transport| transport.peers())
                 .unwrap_or_default(),
-            notes: self.inner.state.warnings(),
+            warnings: self.inner.state.warnings(),
             stopped: stopped.get().map(|cause| cause.as_text().into()),
         }
     }
 
     /// Returns the generation in which the replica of `group` is quiescent, which also identifies
     /// the leader. Returns `None` if the replica is awake or does not run on this host.
-    pub fn resting(&self, group: impl Into<GroupId>) -> Option<Generation> {
+    pub fn quiescent(&self, group: impl Into<GroupId>) -> Option<Generation> {
         lock(&self.shared().mailboxes)
             .get(&group.into())?
             .quiescent()

@@ -55,8 +55,8 @@ pub(crate) struct HostShared {
 pub(crate) struct Settings {
     pub(crate) node: NodeId,
     pub(crate) timing: Timing,
-    /// The groups' default `request_deadline`, for which arriving bytes replace host heartbeats.
-    pub(crate) request_deadline: Duration,
+    /// The groups' default `request_timeout`, for which arriving bytes replace host heartbeats.
+    pub(crate) request_timeout: Duration,
     /// Idle time after which a group quiesces. `None` if quiescence and host heartbeats are off.
     pub(crate) quiesce_after: Option<Duration>,
     pub(crate) frame_bytes_max: usize,

@@ -220,7 +220,7 @@ impl Task {
         let shared = &self.state.shared;
         if let Some(peer) = lock(&shared.peers).by_node.get_mut(&node) {
             peer.link
-                .record_transmission(now, shared.settings.request_deadline);
+                .record_transmission(now, shared.settings.request_timeout);
         }
         self.report_transmission_at.retain(|_, at| now < *at);
         if let Entry::Vacant(next_report) = self.report_transmission_at.entry(node) {

@@ -220,16 +220,17 @@ fn start(
     transport.attach(&identity)?;
 
     let timing = options.timing();
-    let quiesces = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
+    let quiesces =
+        config.quiesce && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
     let quiesce_after = quiesces.then(|| {
         timing
             .heartbeat
-            .saturating_mul(config.rest_after_heartbeats)
+            .saturating_mul(config.quiesce_after_heartbeats)
     });
     let settings = Settings {
         node,
         timing,
-        request_deadline: options.request_deadline,
+        request_timeout: options.request_timeout,
         quiesce_after,
         frame_bytes_max,
         cache_bytes_max: config.cache_bytes_max,
@@ -256,7 +257,7 @@ fn start(
         transport: Mutex::new(Some(transport)),
     });
     let state = Arc::new(HostState::new(shared, storage));
-    for warning in &recovered.notes {
+    for warning in &recovered.warnings {
         state.warn(warning);
     }
     let (running, ended) = watch::channel(());

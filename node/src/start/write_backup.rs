@@ -48,7 +48,7 @@ pub fn write_backup<S: StateMachine>(
     let mut writer = complete_now(BackupWriter::begin(
         Blocking(out),
         &info,
-        &S::Command::form(),
+        &S::Command::schema(),
     ))?;
     write_state(&mut writer)?;
     complete_now(writer.finish()).map(drop)

@@ -38,8 +38,9 @@ use std::time::Duration;
 
 use consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
-    Event, FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
-    NodeId, PeerProgress, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
+    Event, FlowLimits, Generation, Index, LeadershipTransfer, LogSummary, Membership,
+    MembershipChange, NodeId, PeerProgress, Role, Setup, StartError, Time, TrackedLog,
+    UnhashedTime,
 };
 
 pub use config::MultiPaxosConfig;
@@ -94,7 +95,7 @@ pub struct MultiPaxos {
     /// The membership change that this leader is executing.
     change: MembershipChange,
     /// The leadership transfer from this member to another member.
-    transfer: Handover,
+    transfer: LeadershipTransfer,
     /// The entries that other members are waiting for.
     pending_sends: PendingSends<ReportRequest>,
     timers: ElectionTimers,
@@ -188,7 +189,7 @@ impl Engine for MultiPaxos {
             Event::StoreMet { member, store } => self.record_store(member, store),
             Event::Tick => self.on_tick(effects),
             // No proposal has come that could carry the new commit index.
-            Event::Lull => self.send_commit(effects),
+            Event::FlushCommit => self.send_commit(effects),
         }
         if matches!(self.state, State::Proposing(_)) {
             self.finish_proposer_step(effects);
@@ -232,7 +233,7 @@ impl Engine for MultiPaxos {
     }
 
     /// Returns true if this leader has a commit index that it has not sent to every peer.
-    fn has_news(&self) -> bool {
+    fn has_unsent_commit(&self) -> bool {
         let State::Proposing(leading) = &self.state else {
             return false;
         };
@@ -293,7 +294,7 @@ impl Engine for MultiPaxos {
     }
 
     /// Returns whether `member` is reachable from this proposer, or `None` if that is not known.
-    fn hears(&self, member: NodeId) -> Option<bool> {
+    fn is_reachable(&self, member: NodeId) -> Option<bool> {
         let State::Proposing(leading) = &self.state else {
             return None;
         };
@@ -311,7 +312,7 @@ impl Engine for MultiPaxos {
     }
 
     /// Returns true if this replica may quiesce.
-    fn may_rest(&self) -> bool {
+    fn may_quiesce(&self) -> bool {
         self.is_idle()
     }
 
@@ -320,7 +321,7 @@ impl Engine for MultiPaxos {
     }
 
     /// Records a heartbeat from the host of `member`, which replaces a quiescent group's heartbeat.
-    fn hear_pulse(&mut self, member: NodeId, at: Time) {
+    fn record_host_heartbeat(&mut self, member: NodeId, at: Time) {
         self.on_host_heartbeat(member, at);
     }
 
@@ -357,7 +358,7 @@ impl Engine for MultiPaxos {
     }
 
     /// Campaigns early if `is_first` and there is no leader. Otherwise cancels an early campaign.
-    fn hasten_election(&mut self, now: Time, is_first: bool) {
+    fn campaign_early(&mut self, now: Time, is_first: bool) {
         let has_no_leader =
             matches!(&self.state, State::Following(following) if !following.leader_active);
         self.timers

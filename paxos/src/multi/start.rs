@@ -5,8 +5,8 @@
 
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
-    NodeId, Setup, StartError, TrackedLog,
+    Effects, ElectionTimers, Generation, Index, LeadershipTransfer, LogSummary, Membership,
+    MembershipChange, NodeId, Setup, StartError, TrackedLog,
 };
 
 use super::configurations::Configurations;
@@ -76,7 +76,7 @@ pub(super) fn recover(
         watermark: Watermark::new(commit),
         state: State::Following(Following::default()),
         change: MembershipChange::default(),
-        transfer: Handover::default(),
+        transfer: LeadershipTransfer::default(),
         pending_sends: PendingSends::default(),
         timers: ElectionTimers::new(timing, now, seed, node),
         lease_granted_until: now,

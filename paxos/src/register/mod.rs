@@ -47,10 +47,6 @@ pub use acceptor::{Accepted, Cell};
 pub use messages::{Body, Message};
 pub use state::{Answer, Change, ChangeId, RECENT_CHANGES_MAX, State};
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports deprecated names")]
-pub use crate::compat::{Asked, Ending, Times};
-
 use self::acceptor::Journal;
 use self::admission::Admission;
 use self::proposer::Task;

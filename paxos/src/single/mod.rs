@@ -31,10 +31,6 @@ use consensus_api::{
 pub use config::PaxosConfig;
 pub use messages::{Body, Message, PollRound, Won};
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "re-exports a deprecated name")]
-pub use crate::compat::SingleOptions as Options;
-
 use self::change::Change;
 use self::membership::{Rights, UnsyncedMembership};
 use self::pending_send::FetchRequest;
@@ -171,7 +167,7 @@ impl Engine for Paxos {
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
             // No action: lost messages are retransmitted, and a lagging member asks again.
-            Event::Unreachable(_) | Event::SnapshotSent { .. } | Event::Lull => {}
+            Event::Unreachable(_) | Event::SnapshotSent { .. } | Event::FlushCommit => {}
             Event::Tick => self.on_tick(effects),
         }
         self.complete_reads(effects);
@@ -249,7 +245,7 @@ impl Engine for Paxos {
 
     fn progress(&self, _: &mut Vec<PeerProgress>) {}
 
-    fn hears(&self, member: NodeId) -> Option<bool> {
+    fn is_reachable(&self, member: NodeId) -> Option<bool> {
         let timers = &self.timers;
         let has_waited = timers.now.since(timers.started) >= timers.timing.election_timeout_min;
         let is_active = self.is_active(member);

@@ -384,7 +384,7 @@ fn learner_is_added_in_1_entry_and_roles_can_change() {
 fn addresses_and_stores_follow_members_through_changes() {
     let mut cluster = led_with_joining_nodes(3, 1);
     let with_details = cluster
-        .founders
+        .initial_members
         .clone()
         .with_address(NodeId(2), "b:1")
         .expect("the node is a member");

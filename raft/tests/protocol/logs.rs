@@ -38,7 +38,7 @@ pub(crate) fn log_of(base: u64, term: u64, terms: &[u64], membership: &Membershi
 
 /// Starts member `id` on the log that [`log_of`] builds.
 pub(crate) fn start_with_log(cluster: &mut Cluster, id: u64, base: u64, term: u64, terms: &[u64]) {
-    let image = log_of(base, term, terms, &cluster.founders);
+    let image = log_of(base, term, terms, &cluster.initial_members);
     cluster.add(id, image);
 }
 

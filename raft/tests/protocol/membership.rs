@@ -137,7 +137,7 @@ fn truncated_membership_is_rolled_back() {
     assert_eq!(cluster.engine(3).membership(), &joint);
     (1..=2).for_each(|id| start_with_log(&mut cluster, id, 0, 2, &[1, 2]));
     cluster.elect(1);
-    assert_eq!(cluster.engine(3).membership(), &cluster.founders);
+    assert_eq!(cluster.engine(3).membership(), &cluster.initial_members);
     assert_eq!(cluster.rounds(3), [1, 2, 3]);
 }
 
@@ -149,7 +149,7 @@ fn member_with_unapplied_membership_does_not_campaign() {
     let generation = Generation::new(1, NodeId(1));
     let entries = [
         Entry::noop(generation, Index(1)),
-        membership_entry(generation, 2, &cluster.founders),
+        membership_entry(generation, 2, &cluster.initial_members),
     ];
     inject(
         &mut cluster,

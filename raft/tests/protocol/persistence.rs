@@ -203,7 +203,7 @@ fn late_completions_of_overwritten_entries_are_not_acknowledged() {
 #[test]
 fn watermark_beyond_log_is_capped_on_recovery() {
     let mut cluster = Cluster::new(3);
-    let mut image = log_of(10, 1, &[1, 1], &cluster.founders);
+    let mut image = log_of(10, 1, &[1, 1], &cluster.initial_members);
     image.write([Op::Watermark(Index(99))].into_iter().collect());
     cluster.add(1, image);
     assert_eq!(cluster.commit(1), 12);
@@ -264,7 +264,7 @@ fn overwritten_proposal_is_aborted() {
 #[test]
 fn recover_invalid_log_fails_with_reason() {
     let cluster = Cluster::new(3);
-    let valid = log_of(0, 3, &[1, 2, 3], &cluster.founders);
+    let valid = log_of(0, 3, &[1, 2, 3], &cluster.initial_members);
     let summary_after = |ops: Vec<Op>| {
         let mut image = valid.clone();
         image.write(ops.into_iter().collect());
@@ -276,7 +276,7 @@ fn recover_invalid_log_fails_with_reason() {
         bytes.resize(len, 0);
         summary_after(vec![Op::HardState(bytes.into())])
     };
-    let below_snapshot = log_of(10, 3, &[0], &cluster.founders);
+    let below_snapshot = log_of(10, 3, &[0], &cluster.initial_members);
     let cases = [
         (with_hard_state(2, 18), "term and vote cannot be read"),
         (with_hard_state(1, 19), "term and vote cannot be read"),

@@ -9,13 +9,13 @@ use crate::{Cluster, engine_mut};
 
 /// Returns whether each of the nodes 1 to 3 may quiesce.
 fn may_quiesce(cluster: &Cluster) -> [bool; 3] {
-    [1, 2, 3].map(|id| cluster.engine(id).may_rest())
+    [1, 2, 3].map(|id| cluster.engine(id).may_quiesce())
 }
 
 /// Delivers a host heartbeat of `from` to `to`.
 fn host_heartbeat(cluster: &mut Cluster, from: u64, to: u64) {
     let now = cluster.member(to).now;
-    engine_mut(cluster, to).hear_pulse(NodeId(from), now);
+    engine_mut(cluster, to).record_host_heartbeat(NodeId(from), now);
 }
 
 #[test]
@@ -49,11 +49,11 @@ fn leader_with_pending_write_does_not_quiesce() {
 fn leader_with_pending_request_does_not_quiesce() {
     let mut reading = Cluster::led(3);
     reading.read(1, 1);
-    assert!(!reading.engine(1).may_rest());
+    assert!(!reading.engine(1).may_quiesce());
 
     let mut transferring = Cluster::led(3);
     transferring.transfer(1, Some(2));
-    assert!(!transferring.engine(1).may_rest());
+    assert!(!transferring.engine(1).may_quiesce());
 
     let mut changing = Cluster::led(3);
     changing.change(1, &[1, 2, 3, 4], &[]);
@@ -66,9 +66,9 @@ fn lagging_member_prevents_quiescence_until_it_is_unresponsive() {
     let mut cluster = Cluster::led(3);
     cluster.crash(3);
     cluster.write(1);
-    assert!(!cluster.engine(1).may_rest());
+    assert!(!cluster.engine(1).may_quiesce());
     cluster.run(timing().election_timeout_min);
-    assert!(cluster.engine(1).may_rest());
+    assert!(cluster.engine(1).may_quiesce());
 }
 
 #[test]
@@ -111,8 +111,8 @@ fn host_heartbeat_alone_leaves_reachability_unknown() {
     let mut cluster = Cluster::led(3);
     cluster.wait_long();
     host_heartbeat(&mut cluster, 2, 1);
-    assert_eq!(cluster.engine(1).hears(NodeId(2)), None);
-    assert_eq!(cluster.engine(1).hears(NodeId(3)), Some(false));
+    assert_eq!(cluster.engine(1).is_reachable(NodeId(2)), None);
+    assert_eq!(cluster.engine(1).is_reachable(NodeId(3)), Some(false));
 }
 
 /// The learner has the whole log, and the new voters are a quorum without it.

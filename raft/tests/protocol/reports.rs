@@ -27,8 +27,9 @@ fn transmit(cluster: &mut Cluster, from: u64, to: u64, silence_max: Duration) {
 #[test]
 fn member_is_reachable_while_it_responds_to_leader() {
     let mut cluster = Cluster::new(3);
-    let heard_by =
-        |cluster: &Cluster, id| [1, 2, 3].map(|member| cluster.engine(id).hears(NodeId(member)));
+    let heard_by = |cluster: &Cluster, id| {
+        [1, 2, 3].map(|member| cluster.engine(id).is_reachable(NodeId(member)))
+    };
     cluster.elect_without(1, &[3]);
     cluster.run_without(timing().heartbeat, &[3]);
     assert_eq!(heard_by(&cluster, 1), [Some(true), Some(true), None]);
@@ -126,7 +127,7 @@ fn member_chosen_to_campaign_first_becomes_leader() {
     let mut cluster = Cluster::new(3);
     for id in 1..=3 {
         let now = cluster.member(id).now;
-        engine_mut(&mut cluster, id).hasten_election(now, id == 3);
+        engine_mut(&mut cluster, id).campaign_early(now, id == 3);
     }
     let timeout = cluster.member(1).now + timing().election_timeout_min;
     assert!(cluster.engine(1).deadline() >= timeout);

@@ -46,7 +46,7 @@ fn new_connection_starts_snapshot_only_after_response() {
 #[test]
 fn snapshot_conflicting_at_last_index_replaces_log() {
     let mut cluster = Cluster::new(3);
-    let initial_members = cluster.founders.clone();
+    let initial_members = cluster.initial_members.clone();
     start_with_log(&mut cluster, 3, 0, 3, &[1, 2, 2, 2, 2]);
     cluster.receive_snapshot((1, 3), 3, generation_of(3), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (3, 3));
@@ -78,7 +78,7 @@ fn snapshot_conflicting_at_last_index_replaces_log() {
 #[test]
 fn delayed_snapshot_keeps_later_entries() {
     let mut cluster = Cluster::new(3);
-    let initial_members = cluster.founders.clone();
+    let initial_members = cluster.initial_members.clone();
     start_with_log(&mut cluster, 3, 0, 1, &[1; 9]);
     cluster.receive_snapshot((1, 3), 5, generation_of(1), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (9, 5));
@@ -224,7 +224,7 @@ fn sent_snapshot_does_not_advance_match_index() {
 #[test]
 fn snapshot_is_not_acknowledged_before_mark_is_durable() {
     let mut cluster = Cluster::new(3);
-    let initial_members = cluster.founders.clone();
+    let initial_members = cluster.initial_members.clone();
     let generation = Generation::new(1, NodeId(1));
     cluster.receive_snapshot((1, 3), 9, generation, &initial_members);
     assert!(cluster.packets.is_empty());
@@ -280,7 +280,7 @@ fn wait_for_snapshot_ends_with_acknowledgement_that_covers_it() {
     let mut cluster = with_follower_behind_snapshot(3);
     inject(&mut cluster, 3, 1, 1, accepted(1), &[]);
     assert_eq!(cluster.member(1).snapshots_needed, [3]);
-    let members = cluster.founders.clone();
+    let members = cluster.initial_members.clone();
     cluster.receive_snapshot((1, 3), 4, Generation::new(1, NodeId(1)), &members);
     cluster.write(1);
     assert_eq!(cluster.progress(1, 3).matched, Index(5));

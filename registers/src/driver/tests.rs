@@ -227,7 +227,7 @@ impl Harness {
     fn new() -> Self {
         let state = MockState {
             now: Time::ZERO,
-            space: DiskSpace::Ample,
+            space: DiskSpace::Enough,
             next_space: None,
             written: Vec::new(),
             durable: WriteSeq(0),
@@ -468,7 +468,7 @@ fn full_disk_drops_only_messages_that_need_a_write() {
     let writes = harness.mock.writes();
     harness.mock.sent();
 
-    harness.mock.lock().space = DiskSpace::Spent;
+    harness.mock.lock().space = DiskSpace::Exhausted;
     harness.mock.receive(2, "c", 1, Body::Prepare);
     harness
         .mock
@@ -501,8 +501,8 @@ fn full_disk_drops_only_messages_that_need_a_write() {
 #[test]
 fn request_after_disk_space_is_freed_is_accepted() {
     let mut harness = Harness::new();
-    harness.mock.lock().space = DiskSpace::Scarce;
-    harness.mock.lock().next_space = Some(DiskSpace::Ample);
+    harness.mock.lock().space = DiskSpace::Low;
+    harness.mock.lock().next_space = Some(DiskSpace::Enough);
     assert!(
         harness.put("a").try_recv().is_err(),
         "the request is in progress"
@@ -571,11 +571,11 @@ fn repeated_warnings_are_logged_once() {
     let _second = tracing::Dispatch::new(LogLines::default());
     let _collects = tracing::subscriber::set_default(lines.clone());
     for space in [
-        DiskSpace::Ample,
-        DiskSpace::Scarce,
-        DiskSpace::Spent,
-        DiskSpace::Scarce,
-        DiskSpace::Ample,
+        DiskSpace::Enough,
+        DiskSpace::Low,
+        DiskSpace::Exhausted,
+        DiskSpace::Low,
+        DiskSpace::Enough,
     ] {
         harness.mock.lock().space = space;
         harness.mock.receive(2, "a", 1, Body::Look);

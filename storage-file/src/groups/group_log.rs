@@ -81,7 +81,7 @@ impl LogStorage for GroupLog {
             // such hosts could never bootstrap a new group.
             is_substitute: self.shared.is_substitute
                 && (self.id == LogId::FIRST || self.shared.is_new),
-            notes: Vec::new(),
+            warnings: Vec::new(),
         })
     }
 

@@ -199,7 +199,7 @@ impl GroupStorage for SharedFileLog {
         Ok(RecoveredGroups {
             store: recovered.store,
             is_substitute: recovered.is_substitute,
-            notes: recovered.notes,
+            warnings: recovered.warnings,
         })
     }
 

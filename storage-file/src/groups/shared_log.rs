@@ -94,7 +94,7 @@ impl Progress {
 }
 
 /// All values of [`DiskSpace`], indexed by discriminant.
-const DISK_SPACE_LEVELS: [DiskSpace; 3] = [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent];
+const DISK_SPACE_LEVELS: [DiskSpace; 3] = [DiskSpace::Enough, DiskSpace::Low, DiskSpace::Exhausted];
 
 impl SharedLog {
     pub(super) fn new(log: FileLog) -> Self {
@@ -105,7 +105,7 @@ impl SharedLog {
             is_substitute: false,
             is_new: false,
             in_flight: Mutex::default(),
-            disk_space: AtomicU8::new(DiskSpace::Ample as u8),
+            disk_space: AtomicU8::new(DiskSpace::Enough as u8),
             failure: OnceLock::new(),
         }
     }

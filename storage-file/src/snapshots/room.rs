@@ -49,7 +49,7 @@ impl Room {
 
     /// Returns whether the log is full. Only a snapshot frees its space, so no reserve applies.
     fn is_log_full(&self) -> bool {
-        self.shared.disk_space() != DiskSpace::Ample
+        self.shared.disk_space() != DiskSpace::Enough
     }
 }
 

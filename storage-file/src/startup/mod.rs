@@ -57,7 +57,7 @@ pub(crate) fn attach(
         store,
         outline: logs.first.summary.clone(),
         is_substitute,
-        notes: warnings,
+        warnings,
     };
     *resources.shared.logs() = logs;
     let writer = Writer::start(

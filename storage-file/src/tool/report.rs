@@ -29,7 +29,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             "compacted": summary.compacted.0,
             "snapshot": summary.snapshot.as_ref().map(|mark| mark.index.0),
             "watermark": summary.watermark.0,
-            "notes": found.notes,
+            "notes": found.warnings,
             "groups": groups.collect::<Vec<_>>(),
             "stops": found.stops.iter().map(stop_json).collect::<Vec<_>>(),
         })
@@ -58,7 +58,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
             "\na batch at its end was being written; it was never acknowledged, and is not part of the log",
         );
     }
-    for warning in &found.notes {
+    for warning in &found.warnings {
         text.push_str("\nthe next start will report: ");
         text.push_str(warning);
     }

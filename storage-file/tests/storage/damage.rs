@@ -235,9 +235,9 @@ fn last_write_damaged_is_rejected_only_after_end_marker() {
             Ok((_, recovered)) => {
                 assert!(!marked);
                 assert!(
-                    recovered.notes[0].contains("was never acknowledged"),
+                    recovered.warnings[0].contains("was never acknowledged"),
                     "{:?}",
-                    recovered.notes
+                    recovered.warnings
                 );
             }
             Err(error) => panic!("{error}"),

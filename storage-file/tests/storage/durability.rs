@@ -15,7 +15,7 @@ fn reopen_after_any_prefix_recovers_that_prefix() {
         drop(log);
         let (log, recovered) = open(&disk, inline_config()).unwrap();
         assert_eq!(check(&log, &recovered, &batches[..count], count), Ok(count));
-        assert_eq!(recovered.notes, Vec::<String>::new());
+        assert_eq!(recovered.warnings, Vec::<String>::new());
     }
 }
 

@@ -125,7 +125,7 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
                 // No end marker confirms the last batch of a killed process.
                 let found = check(&log, &recovered, &batches, batches.len() - 1).unwrap();
                 assert!(
-                    found == batches.len() || !recovered.notes.is_empty(),
+                    found == batches.len() || !recovered.warnings.is_empty(),
                     "{at}: truncated without a warning"
                 );
                 truncated += usize::from(found < batches.len());

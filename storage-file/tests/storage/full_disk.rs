@@ -41,11 +41,11 @@ fn fill(log: &mut FileLog, from: u64) -> u64 {
 #[test]
 fn batches_on_full_disk_wait_in_order_until_space() {
     let (disk, plan, mut log) = new_faulty_log(1, inline_config());
-    assert_eq!(log.room(), DiskSpace::Ample);
+    assert_eq!(log.room(), DiskSpace::Enough);
     plan.set_room(Some(40_000));
     let durable = fill(&mut log, 1);
     assert!(durable > 20, "{durable}");
-    assert_ne!(log.room(), DiskSpace::Ample);
+    assert_ne!(log.room(), DiskSpace::Enough);
     assert!(!submit(&mut log, durable + 2, one_entry_batch(durable + 2)));
     assert_eq!(
         read_all(&log).unwrap().len() as u64,
@@ -54,12 +54,12 @@ fn batches_on_full_disk_wait_in_order_until_space() {
     );
     plan.set_room(None);
     assert!(matches!(poll(&mut log), Poll::Ready(Ok(seq)) if seq == WriteSeq(durable + 2)));
-    assert_eq!(log.room(), DiskSpace::Ample);
+    assert_eq!(log.room(), DiskSpace::Enough);
     drop(log);
     disk.crash();
     let (log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(
-        (recovered.notes.len(), recovered.outline.last()),
+        (recovered.warnings.len(), recovered.outline.last()),
         (0, Index(durable + 2))
     );
     assert_eq!(read_all(&log).unwrap().len() as u64, durable + 2);
@@ -83,21 +83,21 @@ fn check_full_disk_reported_early(scale: usize) {
     let (disk, plan, mut log) = new_faulty_log(2, config);
     plan.set_room(Some(80_000 * scale as u64));
     let mut last = 0;
-    while log.room() == DiskSpace::Ample {
+    while log.room() == DiskSpace::Enough {
         last += 1;
         assert!(
             submit(&mut log, last, one_entry_batch(last)),
             "no batch waits while space is ample"
         );
     }
-    while log.room() == DiskSpace::Scarce {
+    while log.room() == DiskSpace::Low {
         last += 1;
         assert!(
             submit(&mut log, last, one_entry_batch(last)),
             "no batch waits while space is scarce"
         );
     }
-    assert_eq!(log.room(), DiskSpace::Spent);
+    assert_eq!(log.room(), DiskSpace::Exhausted);
     for round in 0..10 {
         assert!(
             submit(
@@ -121,7 +121,7 @@ fn check_full_disk_reported_early(scale: usize) {
             "{more}"
         );
     }
-    assert_eq!(log.room(), DiskSpace::Ample);
+    assert_eq!(log.room(), DiskSpace::Enough);
     drop(log);
     let (_, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.outline.last(), Index(last + 7));
@@ -154,7 +154,7 @@ fn idle_log_reports_freed_space() {
         let (_, plan, mut log) = new_faulty_log(votes, threaded_config());
         plan.set_room(Some(20_000));
         let mut last = 0;
-        while log.room() == DiskSpace::Ample {
+        while log.room() == DiskSpace::Enough {
             last += 1;
             log.submit(WriteSeq(last), one_entry_batch(last)).unwrap();
             std::thread::sleep(Duration::from_millis(1));
@@ -172,7 +172,7 @@ fn idle_log_reports_freed_space() {
         plan.set_room(None);
         let is_reported = (0..1000).any(|_| {
             std::thread::sleep(Duration::from_millis(2));
-            log.room() == DiskSpace::Ample
+            log.room() == DiskSpace::Enough
         });
         assert!(is_reported, "after {votes} votes");
     }
@@ -185,7 +185,7 @@ fn threaded_log_resumes_when_space_returns() {
     for index in 1..=200 {
         log.submit(WriteSeq(index), one_entry_batch(index)).unwrap();
     }
-    eventually_blocking("the disk is full", || log.room() != DiskSpace::Ample);
+    eventually_blocking("the disk is full", || log.room() != DiskSpace::Enough);
     plan.set_room(None);
     while durable(&mut log).unwrap() < WriteSeq(200) {}
     drop(log);
@@ -288,14 +288,14 @@ fn oversized_batch_is_written_when_space_returns() {
             if let Poll::Ready(seq) = poll(&mut log) {
                 reported = Some(seq.unwrap());
             }
-            if reported.is_some() && log.room() == DiskSpace::Ample {
+            if reported.is_some() && log.room() == DiskSpace::Enough {
                 break;
             }
             std::thread::sleep(Duration::from_millis(5));
         }
         assert_eq!(
             (reported, log.room()),
-            (Some(WriteSeq(62)), DiskSpace::Ample),
+            (Some(WriteSeq(62)), DiskSpace::Enough),
             "inline: {}",
             config.inline
         );
@@ -308,7 +308,7 @@ fn durable_or_full(log: &mut FileLog) -> bool {
     const POLLS_WITHOUT_SPACE_MAX: usize = 400;
     let mut polls_without_space = 0;
     while poll(log).map(Result::unwrap).is_pending() {
-        polls_without_space += usize::from(log.room() != DiskSpace::Ample);
+        polls_without_space += usize::from(log.room() != DiskSpace::Enough);
         if polls_without_space > POLLS_WITHOUT_SPACE_MAX {
             return false;
         }
@@ -330,7 +330,7 @@ fn full_tmpfs_delays_writes_until_space_returns() {
     std::fs::write(&ballast, vec![1; 1 << 20]).unwrap();
     let mut last = 0;
     let mut is_waiting = false;
-    while log.room() == DiskSpace::Ample {
+    while log.room() == DiskSpace::Enough {
         last += 1;
         log.submit(WriteSeq(last), one_entry_batch(last)).unwrap();
         is_waiting = !durable_or_full(&mut log);
@@ -349,7 +349,7 @@ fn full_tmpfs_delays_writes_until_space_returns() {
     }
     std::fs::remove_file(&ballast).unwrap();
     while is_waiting && durable(&mut log).unwrap() < WriteSeq(last + 1) {}
-    eventually_blocking("the disk has space", || log.room() == DiskSpace::Ample);
+    eventually_blocking("the disk has space", || log.room() == DiskSpace::Enough);
     for index in last + 1..last + 400 {
         write(&mut log, index + 1, one_entry_batch(index));
     }

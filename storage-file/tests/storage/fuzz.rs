@@ -424,7 +424,7 @@ fn fuzz_corpus_unmodified_opens() {
         open(&disk_with(torn), inline_config())
             .unwrap()
             .1
-            .notes
+            .warnings
             .len(),
         1
     );

@@ -62,7 +62,7 @@ fn description(summary: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> Stri
 /// Opens the log at `path` as a single node, and returns its [`description`].
 fn describe(path: &Path) -> String {
     let (log, recovered) = open_at(path, inline_config()).unwrap();
-    assert_eq!(recovered.notes, Vec::<String>::new());
+    assert_eq!(recovered.warnings, Vec::<String>::new());
     let entries = read_all(&log).unwrap();
     let snapshot = snapshots::latest(&log)
         .unwrap()
@@ -73,7 +73,7 @@ fn describe(path: &Path) -> String {
 /// Opens the log at `path` as a host, and returns the [`description`] of each group.
 fn describe_groups(path: &Path) -> String {
     let mut host = Host::at(path);
-    assert_eq!(host.recovered.notes, Vec::<String>::new());
+    assert_eq!(host.recovered.warnings, Vec::<String>::new());
     let mut text = String::new();
     for group in host.groups() {
         let recovered = host.restart(group);

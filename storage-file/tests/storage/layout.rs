@@ -197,7 +197,7 @@ fn log_built_from_specification_is_read() {
     file(&*directory, "0000000000000001.wal", &segment_file());
     file(&*directory, "0000000000000002.wal", &spare_file());
     let (log, recovered) = open(&disk, inline_config()).unwrap();
-    assert_eq!(recovered.notes, Vec::<String>::new());
+    assert_eq!(recovered.warnings, Vec::<String>::new());
     assert_eq!(
         (recovered.store, recovered.is_substitute),
         (StoreId(STORE), false)

@@ -6,7 +6,6 @@
 mod blocking;
 #[cfg(target_os = "linux")]
 mod btrfs;
-mod compat;
 mod crashes;
 mod damage;
 mod durability;

@@ -143,7 +143,7 @@ impl IntactLog {
                     tally.intact += 1;
                 } else {
                     assert_ne!(
-                        recovered.notes,
+                        recovered.warnings,
                         Vec::<String>::new(),
                         "a truncation must be reported"
                     );
@@ -286,11 +286,15 @@ fn possible_torn_tail_in_recycled_file_is_reported() {
             intact_log.batches.len(),
         )
         .unwrap();
-        let notes = recovered.notes;
-        assert_eq!(notes.len(), usize::from(message.is_some()), "{notes:?}");
+        let warnings = recovered.warnings;
+        assert_eq!(
+            warnings.len(),
+            usize::from(message.is_some()),
+            "{warnings:?}"
+        );
         assert!(
-            message.is_none_or(|message| notes[0].contains(message)),
-            "{notes:?}"
+            message.is_none_or(|message| warnings[0].contains(message)),
+            "{warnings:?}"
         );
     }
     // A batch with an intact header is reported as torn.
@@ -323,8 +327,8 @@ fn possible_torn_tail_in_recycled_file_is_reported() {
     });
     let (_, recovered) = open(&intact_log.disk, inline_config()).unwrap();
     assert!(
-        recovered.notes[0].contains("was being written when the node stopped"),
+        recovered.warnings[0].contains("was being written when the node stopped"),
         "{:?}",
-        recovered.notes
+        recovered.warnings
     );
 }

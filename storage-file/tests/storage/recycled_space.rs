@@ -78,7 +78,7 @@ fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
     let reader = snapshots::latest(&full.log).unwrap().unwrap();
     assert_eq!(snapshots::read(&*reader).unwrap(), content);
     full.submit(put([entry(61, 1, 500)]));
-    assert_eq!(full.log.room(), DiskSpace::Ample);
+    assert_eq!(full.log.room(), DiskSpace::Enough);
 }
 
 #[test]
@@ -185,13 +185,13 @@ fn recycled_file_rename_on_full_disk_is_retried() {
     full.plan
         .fail(Operation::Name, 1, Failure::Error(ErrorKind::StorageFull));
     let mut last = 60;
-    while full.log.room() == DiskSpace::Ample {
+    while full.log.room() == DiskSpace::Enough {
         last += 1;
         full.submit(put([entry(last, 1, 500)]));
     }
     assert_eq!(full.recycled_files(), recycled);
     full.submit(put([entry(last + 1, 1, 500)]));
-    assert_eq!(full.log.room(), DiskSpace::Ample);
+    assert_eq!(full.log.room(), DiskSpace::Enough);
     assert_eq!(full.recycled_files(), recycled[..3]);
 }
 
@@ -229,9 +229,9 @@ fn idle_log_reports_freed_space_after_late_full_disk() {
     // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test
     // only covers less.
     std::thread::sleep(Duration::from_millis(200));
-    let wait_for = |is_ample: bool| {
+    let wait_for = |has_enough_space: bool| {
         eventually_blocking("the disk space changes", || {
-            (log.room() == DiskSpace::Ample) == is_ample
+            (log.room() == DiskSpace::Enough) == has_enough_space
         });
     };
     plan.set_room(Some(0));

@@ -87,7 +87,7 @@ fn log_without_end_marker_is_reported() {
         let recovered_count = read_all(&log).unwrap().len() as u64;
         lost += u64::from(recovered_count < count);
         assert!(
-            recovered_count == count || !recovered.notes.is_empty(),
+            recovered_count == count || !recovered.warnings.is_empty(),
             "{recovered_count} of {count}"
         );
         // At most the last batch is lost, because each other batch is confirmed from another
@@ -152,7 +152,7 @@ fn unsafe_truncate_of_compacted_log_keeps_entries_after_snapshot() {
             read,
             [31, 32, 33, 34],
             "{power_off_at}: {:?}",
-            recovered.notes
+            recovered.warnings
         );
         drop(log);
         assert_eq!(
@@ -218,7 +218,7 @@ fn undecodable_batch_with_valid_checksums_is_not_truncated() {
             fix_checksums(bytes);
         });
         let refusal = open(&disk, inline_config())
-            .map(|(_, recovered)| recovered.notes)
+            .map(|(_, recovered)| recovered.warnings)
             .unwrap_err()
             .to_string();
         assert!(

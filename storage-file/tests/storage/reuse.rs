@@ -215,10 +215,10 @@ fn open_warns_after_kill_but_not_after_close() {
         drop(log);
         let (_, recovered) = open(&disk, config).unwrap();
         assert_eq!(
-            recovered.notes.is_empty(),
+            recovered.warnings.is_empty(),
             is_closed,
             "{:?}",
-            recovered.notes
+            recovered.warnings
         );
     }
 }
@@ -290,7 +290,7 @@ fn lost_write_over_stale_data_is_detected() {
                         let confirmed = if is_closed { all } else { all - 2 };
                         let found = check(&log, &recovered, &subject.batches, confirmed);
                         assert!(found.is_ok(), "{} at {at}: {found:?}", path.display());
-                        assert!(found == Ok(all) || !recovered.notes.is_empty());
+                        assert!(found == Ok(all) || !recovered.warnings.is_empty());
                         whole += 1;
                     }
                     Err(StorageError::Corrupt { .. }) => refused += 1,

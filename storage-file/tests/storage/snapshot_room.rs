@@ -59,11 +59,11 @@ fn snapshot_of_full_log_may_use_all_space() {
             log.submit(WriteSeq(index), put([entry(index, 1, 500)]))
                 .unwrap();
             drop(poll(&mut log));
-            if log.room() != DiskSpace::Ample {
+            if log.room() != DiskSpace::Enough {
                 break;
             }
         }
-        assert_ne!(log.room(), DiskSpace::Ample);
+        assert_ne!(log.room(), DiskSpace::Enough);
         disk.leave_free(100 << 10);
         snapshots::write(&log, 1, &vec![7; 90 << 10]).unwrap();
     });

@@ -57,9 +57,9 @@ fn damaged_log_is_replaced_only_with_quarantine() {
     assert!(recovered.store != store && recovered.is_substitute);
     assert_eq!(recovered.outline, consensus_api::LogSummary::default());
     assert!(
-        recovered.notes[0].contains("was set aside"),
+        recovered.warnings[0].contains("was set aside"),
         "{:?}",
-        recovered.notes
+        recovered.warnings
     );
     assert!(aside_files(&disk).len() > 5, "nothing is deleted");
     write(&mut log, 1, put([entry(1, 9, 10)]));
@@ -166,11 +166,11 @@ fn unsafe_truncate_keeps_prefix_and_warns() {
         assert_eq!(recovered.store, store);
         assert!(
             recovered
-                .notes
+                .warnings
                 .iter()
                 .any(|note| note.starts_with("UNSAFE")),
             "{:?}",
-            recovered.notes
+            recovered.warnings
         );
         let last = recovered.outline.last().0;
         assert!((5..20).contains(&last), "{offset}: {last}");

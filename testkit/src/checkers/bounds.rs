@@ -28,7 +28,7 @@ pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     let cached_max = 2 * config.cache_bytes_max + IN_MEMORY_ONLY_BYTES_MAX + in_flight;
     let id = member.id;
     let cached = replica.cached_bytes();
-    let warnings = replica.notes().len();
+    let warnings = replica.warnings().len();
     require(
         cached <= cached_max,
         "memory stays within its budget",

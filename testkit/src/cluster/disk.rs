@@ -76,7 +76,7 @@ impl Disk {
                 store,
                 outline: summary,
                 is_substitute,
-                notes: Vec::new(),
+                warnings: Vec::new(),
             });
         };
         let opened = backing.open(identity).map_err(StartFailure::Refused)?;

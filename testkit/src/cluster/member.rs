@@ -141,7 +141,7 @@ impl<E: Engine> Member<E> {
     /// Returns the level of free space on the node's disk.
     pub(crate) fn disk_space(&self) -> DiskSpace {
         let size = self.limits.disk_size;
-        size.map_or(DiskSpace::Ample, |size| size.space(self.disk.used_bytes()))
+        size.map_or(DiskSpace::Enough, |size| size.space(self.disk.used_bytes()))
     }
 
     /// Returns whether a snapshot or an export of `bytes` bytes fits on the node's disk.

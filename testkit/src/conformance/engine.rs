@@ -358,7 +358,3 @@ pub fn checked<E: Engine>(options: &E::Options) -> Result<(), Broken> {
         "a healthy cluster has no leader".to_owned()
     })
 }
-
-// Released name.
-#[doc(hidden)]
-pub use self::durable_before_send as durable_before_speech;

@@ -404,7 +404,3 @@ pub fn read_at<O: FnMut() -> S, S: LogStorage>(
     }
     Ok(())
 }
-
-// Released name.
-#[doc(hidden)]
-pub use self::resumable as gone_on_with;

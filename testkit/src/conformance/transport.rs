@@ -383,9 +383,3 @@ async fn send_between_all<T: Transport>(trio: &mut Trio<T>) -> Result<(), Broken
         format!("a frame of another cluster or engine arrived at {node:?}")
     })
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    foreign_peers_are_refused as strangers_are_refused, refusals_are_reported as refusals_are_told,
-};

@@ -74,7 +74,3 @@ impl Ticker {
         *lock(&self.0) = Some(cx.waker().clone());
     }
 }
-
-// Released name.
-#[doc(hidden)]
-pub use self::TIMEOUT as PATIENCE;

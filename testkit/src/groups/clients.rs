@@ -110,7 +110,7 @@ impl<E: Engine> Service<E> {
         state.lock().group(group).busy_at = process.now();
         // Use two separate timeouts: after a pause of the process, the first expires before the
         // replica has been polled.
-        for limit in [self.request_deadline, GRACE] {
+        for limit in [self.request_timeout, GRACE] {
             if let Some(response) = process.timeout(limit, &mut request).await {
                 state.lock().group(group).busy_at = process.now();
                 return response;

@@ -315,7 +315,7 @@ impl<E: Engine> Cluster<E> {
             let status = replica.watch();
             let status = status.borrow();
             let Some(cause) = &status.stopped else {
-                return Some(ReplicaView::of(&status, service.host().resting(group)));
+                return Some(ReplicaView::of(&status, service.host().quiescent(group)));
             };
             service
                 .auditor
@@ -339,14 +339,14 @@ impl<E: Engine> Cluster<E> {
     fn log_changes(&self, group: GroupId, view: &View) {
         let before = self.views.get(&group);
         for (node, replica) in &view.replicas {
-            let summary = |it: &ReplicaView| (it.role, it.generation, it.leader, it.resting);
+            let summary = |it: &ReplicaView| (it.role, it.generation, it.leader, it.quiescent);
             let before = before.and_then(|view| view.replicas.get(node));
             let ReplicaView {
                 role,
                 generation,
                 leader,
                 commit,
-                resting,
+                quiescent,
             } = replica;
             let lane = self
                 .recorded_group
@@ -363,7 +363,11 @@ impl<E: Engine> Cluster<E> {
                 continue;
             }
             let role = role.as_str();
-            let quiescence = if resting.is_some() { ", quiescent" } else { "" };
+            let quiescence = if quiescent.is_some() {
+                ", quiescent"
+            } else {
+                ""
+            };
             let leader = leader.map_or("none".to_owned(), |leader| leader.to_string());
             let text = format!(
                 "group {group}: node {node} is {role} at {generation}, leader {leader}, commit {commit}{quiescence}"
@@ -379,8 +383,8 @@ impl<E: Engine> Cluster<E> {
             } else {
                 self.simulation.log_event(Kind::Note, *node, text);
             }
-            if resting.is_some() {
-                self.state.lock().findings.count("rests");
+            if quiescent.is_some() {
+                self.state.lock().findings.count("quiesces");
             }
         }
     }

@@ -20,8 +20,8 @@ const ALWAYS: [&str; 8] = [
     "ends amid batches of several groups",
 ];
 
-/// Marks that need an engine with a leader. `rests` counts the times that a replica quiesced.
-const WITH_LEADERS: [&str; 1] = ["rests"];
+/// Marks that need an engine with a leader. `quiesces` counts the times that a replica quiesced.
+const WITH_LEADERS: [&str; 1] = ["quiesces"];
 
 /// Marks that need membership changes, and about 20 seeds.
 const WITH_CHANGES: [&str; 2] = ["replicas replaced", "logs lost"];

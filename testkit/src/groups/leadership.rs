@@ -138,7 +138,7 @@ impl Leadership {
                 }
             }
             if replica
-                .resting
+                .quiescent
                 .is_some_and(|at| at != replica.generation || replica.leader != Some(at.node))
             {
                 violations.push((
@@ -219,9 +219,9 @@ impl Leadership {
     fn stale_quiescence(&self, view: &View) -> Vec<(Anomaly, u32)> {
         let faults = &self.faults;
         let stale_reason = |node: NodeId, replica: &ReplicaView| {
-            let at = replica.resting.filter(|_| faults.is_healthy(node))?;
+            let at = replica.quiescent.filter(|_| faults.is_healthy(node))?;
             let is_same = |leader: &ReplicaView| {
-                leader.resting == Some(at) && leader.commit == replica.commit
+                leader.quiescent == Some(at) && leader.commit == replica.commit
             };
             if matches!(
                 faults.members.get(&node),
@@ -299,7 +299,7 @@ impl Leadership {
                     FAILOVER_TIMEOUTS,
                 ));
             }
-            let is_active = may_quiesce && is_idle && replica.resting.is_none();
+            let is_active = may_quiesce && is_idle && replica.quiescent.is_none();
             is_active.then_some((
                 (Property::Rest, Some(*node), "is idle and not quiescent"),
                 SETTLING_TIMEOUTS,

@@ -35,7 +35,3 @@ pub use property::Property;
 pub use service::Service;
 pub use shrink::{Shrunk, shrink};
 pub use view::ReplicaView;
-
-// Released name.
-#[doc(hidden)]
-pub use self::Property as Law;

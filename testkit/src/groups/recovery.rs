@@ -119,7 +119,7 @@ impl<E: Engine> Cluster<E> {
             cluster
                 .replicas(*group)
                 .values()
-                .all(|it| it.resting.is_some())
+                .all(|it| it.quiescent.is_some())
         };
         let may_quiesce = E::CAPABILITIES.leader && self.state.lock().without_heartbeats.is_empty();
         let limit = self.timeout * if may_quiesce { 5 } else { 1 };
@@ -143,11 +143,11 @@ impl<E: Engine> Cluster<E> {
                 leading,
                 replicas
                     .iter()
-                    .filter(|replica| replica.resting.is_some())
+                    .filter(|replica| replica.quiescent.is_some())
                     .count(),
             );
             let status = service.host().status();
-            if (status.groups, status.leading, status.resting) != seen {
+            if (status.groups, status.leading, status.quiescent) != seen {
                 let what = format!(
                     "node {node} has {seen:?} running, leading and quiescent replicas, but reports {status:?}"
                 );

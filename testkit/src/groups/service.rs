@@ -25,7 +25,7 @@ pub struct Service<E: Engine> {
     host: Host<(), E>,
     /// Whether this host lets idle groups stop their heartbeats.
     pub(super) quiesces: bool,
-    pub(super) request_deadline: Duration,
+    pub(super) request_timeout: Duration,
     pub(super) auditor: Auditor,
     pub(super) replicas: Shared<BTreeMap<GroupId, Replica>>,
     /// For each group, the status of the last replica that was released.
@@ -55,7 +55,7 @@ impl<E: Engine> Service<E> {
             .lock()
             .without_heartbeats
             .contains(&process.id());
-        let request_deadline = config.request_deadline;
+        let request_timeout = config.request_timeout;
         let storage = Audited {
             storage,
             auditor: auditor.clone(),
@@ -64,7 +64,7 @@ impl<E: Engine> Service<E> {
             .host_builder("groups", storage, transport)
             .engine::<E>();
         let host = builder
-            .config(host_config.rests(quiesces))
+            .config(host_config.quiesce(quiesces))
             .group_config(config)
             .start()?;
         let replicas = Shared::default();
@@ -73,7 +73,7 @@ impl<E: Engine> Service<E> {
         let service = Self {
             host,
             quiesces,
-            request_deadline,
+            request_timeout,
             auditor,
             replicas,
             stopping,

@@ -23,11 +23,11 @@ pub struct ReplicaView {
     /// The commit index.
     pub commit: Index,
     /// The generation in which the replica has quiesced, or `None` if it is active.
-    pub resting: Option<Generation>,
+    pub quiescent: Option<Generation>,
 }
 
 impl ReplicaView {
-    pub(super) const fn of(status: &Status, resting: Option<Generation>) -> Self {
+    pub(super) const fn of(status: &Status, quiescent: Option<Generation>) -> Self {
         let Status {
             role,
             generation,
@@ -40,7 +40,7 @@ impl ReplicaView {
             generation,
             leader,
             commit,
-            resting,
+            quiescent,
         }
     }
 }

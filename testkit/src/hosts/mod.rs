@@ -56,10 +56,3 @@ pub use setup::{NetworkFaults, Setup};
 pub use simulation::{Simulation, Task};
 
 pub use crate::kernel::disk::DiskFault;
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    Faulty as Hindered, FaultyLog as HinderedLog, NetworkFaults as Weather,
-    ReplicaFault as Hindrance, ReplicaFaultCounts as Tally, ReplicaFaults as Hindrances,
-};

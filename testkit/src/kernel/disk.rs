@@ -84,9 +84,9 @@ impl DiskSize {
     /// Returns the level of free space that a log reports, if `used_bytes` are in use.
     pub(crate) const fn space(self, used_bytes: u64) -> DiskSpace {
         match self.0.saturating_sub(used_bytes) / Self::LOG_RESERVE_BYTES {
-            0 => DiskSpace::Spent,
-            1 => DiskSpace::Scarce,
-            _ => DiskSpace::Ample,
+            0 => DiskSpace::Exhausted,
+            1 => DiskSpace::Low,
+            _ => DiskSpace::Enough,
         }
     }
 

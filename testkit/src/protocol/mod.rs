@@ -28,8 +28,6 @@ use consensus_api::{
 pub use crate::cluster::Image;
 pub use disk::EngineDisk;
 pub use links::{Links, one_timeout, two_timeouts};
-#[doc(hidden)]
-pub use properties as laws;
 
 /// A message in flight.
 #[derive(Clone, Debug)]
@@ -43,14 +41,6 @@ pub struct Packet<M> {
     /// The entries that accompany the message.
     pub entries: Vec<Entry>,
 }
-
-#[doc(hidden)]
-#[deprecated(note = "use `EngineDisk`")]
-pub type Disk = EngineDisk;
-
-#[doc(hidden)]
-#[deprecated(note = "use `EngineMember`")]
-pub type Member<E> = EngineMember<E>;
 
 /// One member of a [`Cluster`]: its engine, its disk, and the engine's outputs. Unlike the
 /// simulator's [`Member`](crate::simulator::Member), it has no replica and no state machine. The
@@ -111,7 +101,7 @@ pub struct Cluster<E: Engine> {
     /// The packets in flight, oldest first.
     pub packets: Vec<Packet<E::Message>>,
     /// The initial members.
-    pub founders: Membership,
+    pub initial_members: Membership,
     /// The flow control limits of all members. A change takes effect at a member's next start.
     pub limits: FlowLimits,
     /// The engine options of all members. A change takes effect at a member's next start.
@@ -165,7 +155,7 @@ impl<E: Engine> Cluster<E> {
         let mut cluster = Self {
             members: BTreeMap::new(),
             packets: Vec::new(),
-            founders: initial_members.clone(),
+            initial_members: initial_members.clone(),
             limits: FlowLimits::default(),
             options,
             options_of: BTreeMap::new(),
@@ -279,7 +269,7 @@ impl<E: Engine> Cluster<E> {
         if self.joining.contains(&id) {
             Membership::default()
         } else {
-            self.founders.clone()
+            self.initial_members.clone()
         }
     }
 

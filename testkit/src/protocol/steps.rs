@@ -55,10 +55,15 @@ impl<E: Engine> Cluster<E> {
         self.execute_effects(id, before.standing().commit);
         // No client will propose an entry that could carry the unsent commit index, so flush it
         // now.
-        if self.member(id).engine.as_ref().is_some_and(E::has_news) {
-            self.step(id, Event::Lull);
+        if self
+            .member(id)
+            .engine
+            .as_ref()
+            .is_some_and(E::has_unsent_commit)
+        {
+            self.step(id, Event::FlushCommit);
             assert!(
-                !self.engine(id).has_news(),
+                !self.engine(id).has_unsent_commit(),
                 "the engine still has an unsent commit index after a flush"
             );
         }

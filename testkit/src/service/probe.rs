@@ -58,8 +58,8 @@ impl<C: Payload> Payload for Tagged<C> {
         })
     }
 
-    fn form() -> PayloadSchema {
-        C::form()
+    fn schema() -> PayloadSchema {
+        C::schema()
     }
 }
 

@@ -51,13 +51,13 @@ const ALWAYS: [&str; 37] = [
     "wiped disks refused",
 ];
 
-/// Marks that need an engine with a leader. `news put off` counts deferred commit-index messages.
+/// Marks that need an engine with a leader. `commit index deferred` counts deferred commit-index messages.
 const WITH_LEADERS: [&str; 6] = [
     "elections",
     "leaders deposed",
     "reads out of a lease",
     "snapshots received from a follower",
-    "news put off",
+    "commit index deferred",
     "heartbeats postponed",
 ];
 

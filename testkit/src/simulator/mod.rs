@@ -52,12 +52,6 @@ pub use run::{Run, run};
 pub use shrink::{Shrunk, shrink};
 pub use workload::{RunningNode, Turn, Workload};
 
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    AdminRequestRecord as Asked, SessionRequest as NumberedRequest, SessionRequests as Numbered,
-};
-
 use crate::Random;
 use crate::checkers::Checkers;
 use crate::cluster::ClockError;

@@ -355,7 +355,7 @@ impl<E: Engine> Simulation<E> {
             .replica
             .defer_commit_notice(self.rngs.flush.one_in(2));
         running.replica.advance(local, wall);
-        let flush = running.replica.has_news();
+        let flush = running.replica.has_unsent_commit();
         if let Some(cause) = running.replica.stopped() {
             return Err(Violation {
                 property: "no node stops",
@@ -410,7 +410,7 @@ impl<E: Engine> Simulation<E> {
         self.execute_outputs(at, out)?;
         self.schedule_wake(at, deadline);
         if flush {
-            self.count("news put off");
+            self.count("commit index deferred");
             let wait = Duration::from_micros(self.rngs.flush.between(1, 1_000));
             self.schedule_for_node(at, wait, NodeEvent::Flush);
         }

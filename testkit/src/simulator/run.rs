@@ -399,7 +399,7 @@ impl<E: Engine> Simulation<E> {
                 Some((
                     engine.standing(),
                     engine.membership().clone(),
-                    running.replica.notes().last().cloned(),
+                    running.replica.warnings().last().cloned(),
                 ))
             };
             let statuses: Vec<_> = self.members.iter().map(status).collect();

@@ -20,7 +20,7 @@ impl<E: Engine> Workbench<E> {
             let mark = SnapshotMark {
                 index: snapshot,
                 generation: generation(1),
-                membership: self.cluster.founders.clone(),
+                membership: self.cluster.initial_members.clone(),
             };
             ops.push(Op::Compact {
                 upto: snapshot,

@@ -59,7 +59,8 @@ impl<E: Engine> Workbench<E> {
     /// Creates a cluster of `count` members with empty disks and these flow control limits.
     pub fn with_limits(count: u64, options: E::Options, seed: u64, limits: FlowLimits) -> Self {
         let mut cluster = Cluster::with_options(Membership::default(), options, seed);
-        cluster.founders = Membership::of_voters((1..=count).map(NodeId)).unwrap_or_default();
+        cluster.initial_members =
+            Membership::of_voters((1..=count).map(NodeId)).unwrap_or_default();
         cluster.limits = limits;
         (1..=count).for_each(|id| cluster.add(id, Image::default()));
         cluster.into()

@@ -130,7 +130,7 @@ pub(crate) async fn dropped_remote_query_does_not_run<E: Engine>() {
 pub(crate) async fn query_of_closed_connection_at_request_limit_does_not_run<E: Engine>() {
     let mut site = Site::new(&[1]);
     // The deadline would end the query too.
-    site.setup.config.request_deadline = Duration::from_secs(600);
+    site.setup.config.request_timeout = Duration::from_secs(600);
     let config = ClientListenerConfig::default()
         .requests_max(1)
         .connections_max(1);

@@ -30,7 +30,7 @@ async fn listener_with_secrets(cluster: &Served, id: u64) -> ClientListener {
 }
 
 fn config() -> ClientConfig {
-    ClientConfig::default().deadline(Duration::from_secs(20))
+    ClientConfig::default().request_timeout(Duration::from_secs(20))
 }
 
 pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>() {
@@ -56,7 +56,7 @@ pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>()
 
     let unauthenticated: Client<Counter> = Client::with_config(
         Remote::members("counters", member()),
-        config().deadline(Duration::from_secs(1)),
+        config().request_timeout(Duration::from_secs(1)),
     );
     let refused = unauthenticated.query(&()).await.unwrap_err();
     assert!(

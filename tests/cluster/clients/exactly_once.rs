@@ -29,7 +29,7 @@ pub(crate) fn duration() -> Duration {
 
 /// Returns a client configuration whose deadline is longer than the test.
 fn no_deadline() -> ClientConfig {
-    ClientConfig::default().deadline(Duration::from_secs(3600))
+    ClientConfig::default().request_timeout(Duration::from_secs(3600))
 }
 
 /// Increments the counter by 1 until `end` is set. Returns the response to each increment.
@@ -134,7 +134,7 @@ pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
 
 pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine>() {
     let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
-    let short_sessions = no_deadline().session_idle_max(Duration::from_millis(1));
+    let short_sessions = no_deadline().session_timeout(Duration::from_millis(1));
     let client = cluster.client(short_sessions.clone());
     for round in 1..=5 {
         assert_eq!(client.execute(&1).await.unwrap().0, round);
@@ -146,7 +146,7 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
         2 << 20,
         "a response that is too large to cache reaches the client that waits for it"
     );
-    let late = short_sessions.deadline(Duration::from_millis(1));
+    let late = short_sessions.request_timeout(Duration::from_millis(1));
     let client: Client<Counter> =
         Client::with_config(Remote::members("counters", [(1_u64, "127.0.0.1:1")]), late);
     let refused = client.execute(&1).await.unwrap_err();

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use super::served::{Counter, LONG, Served};
 
 fn client_config() -> ClientConfig {
-    ClientConfig::default().deadline(Duration::from_secs(20))
+    ClientConfig::default().request_timeout(Duration::from_secs(20))
 }
 
 fn handshake(cluster: &str) -> Vec<u8> {
@@ -137,10 +137,10 @@ async fn reply(stream: &mut TcpStream) -> (u8, Bytes) {
 pub(crate) async fn unread_responses_are_dropped_and_can_be_retried<E: Engine>() {
     const COMMANDS: u64 = 10;
     const DROPPED: u8 = 6;
-    let frame_max = Duration::from_secs(60);
+    let io_timeout = Duration::from_secs(60);
     let small_budget = ClientListenerConfig::default()
         .answers_bytes_max(1 << 20)
-        .frame_max(frame_max);
+        .io_timeout(io_timeout);
     let cluster = Served::start::<E>(small_budget).await;
     let member = [(1_u64, cluster.address(1).to_string())];
     let client: Client<Counter> =
@@ -216,7 +216,7 @@ pub(crate) async fn unreachable_member_delays_no_read<E: Engine>() {
         (1_u64, "127.0.0.1:1".to_owned()),
         (2, cluster.address(2).to_string()),
     ];
-    let long = client_config().pause(Duration::from_secs(10));
+    let long = client_config().backoff(Duration::from_secs(10));
     let client: Client<Counter> = Client::with_config(Remote::members("counters", members), long);
     for _ in 0..4 {
         let answered = tokio::time::timeout(Duration::from_secs(5), client.query(&())).await;
@@ -277,7 +277,7 @@ pub(crate) async fn member_errors_reach_client<E: Engine>() {
     for id in 2..=3 {
         cluster.node(id).shutdown().await;
     }
-    let short_deadline = ClientConfig::default().deadline(Duration::from_secs(4));
+    let short_deadline = ClientConfig::default().request_timeout(Duration::from_secs(4));
     let refused = cluster.client(short_deadline.clone()).query(&()).await;
     assert!(
         matches!(refused, Err(Error::NoLeader { .. })),
@@ -294,10 +294,10 @@ pub(crate) async fn member_errors_reach_client<E: Engine>() {
 
 pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine>() {
     // No timeout expires during this test.
-    let frame_max = Duration::from_secs(3600);
+    let io_timeout = Duration::from_secs(3600);
     let config = ClientListenerConfig::default()
         .connections_max(1)
-        .frame_max(frame_max);
+        .io_timeout(io_timeout);
     let cluster = Served::start::<E>(config).await;
     let mut unauthenticated = Vec::new();
     for _ in 0..64 {
@@ -316,8 +316,9 @@ pub(crate) async fn silent_unauthenticated_connections_block_no_client<E: Engine
 }
 
 pub(crate) async fn client_awaiting_response_is_not_idle<E: Engine>() {
-    let idle_max = Duration::from_millis(200);
-    let cluster = Served::start::<E>(ClientListenerConfig::default().idle_max(idle_max)).await;
+    let idle_timeout = Duration::from_millis(200);
+    let cluster =
+        Served::start::<E>(ClientListenerConfig::default().idle_timeout(idle_timeout)).await;
     for id in 2..=3 {
         cluster.node(id).shutdown().await;
     }
@@ -329,7 +330,7 @@ pub(crate) async fn client_awaiting_response_is_not_idle<E: Engine>() {
     };
     let answer = member.ask(query).await;
     assert!(
-        matches!(answer, Err(Error::NoLeader { waited, .. }) if waited > idle_max),
+        matches!(answer, Err(Error::NoLeader { waited, .. }) if waited > idle_timeout),
         "{answer:?}"
     );
 }

@@ -105,7 +105,7 @@ async fn wait_for_follower(follower: &Node<Ledger>) {
     let mut status = follower.watch();
     let refuses = |status: &Status| {
         status
-            .notes
+            .warnings
             .iter()
             .any(|note| note.contains("the reserve included"))
     };

@@ -189,12 +189,12 @@ pub(crate) async fn initial_members_differing_from_log_cause_warning<E: Engine>(
         Ok(2),
         "the membership in the log takes precedence"
     );
-    let notes = node.status().notes;
+    let warnings = node.status().warnings;
     assert!(
-        notes
+        warnings
             .iter()
             .any(|note| note.contains("differ from those in the log (1)")),
-        "{notes:?}"
+        "{warnings:?}"
     );
     node.shutdown().await;
 }

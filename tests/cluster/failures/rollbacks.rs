@@ -37,7 +37,7 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     count_to(&node_1, 5).await;
     // Node 1 must remember the durable state of node 3 even while its replica is quiescent.
     eventually("quiescence", async || {
-        !E::CAPABILITIES.leader || host_1.resting(7).is_some()
+        !E::CAPABILITIES.leader || host_1.quiescent(7).is_some()
     })
     .await;
     host_3.shutdown().await;

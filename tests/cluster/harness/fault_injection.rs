@@ -337,8 +337,8 @@ impl<E: Engine> Engine for Faulty<E> {
         self.inner.takes_proposals()
     }
 
-    fn has_news(&self) -> bool {
-        self.inner.has_news()
+    fn has_unsent_commit(&self) -> bool {
+        self.inner.has_unsent_commit()
     }
 
     fn standing(&self) -> EngineStatus {
@@ -353,8 +353,8 @@ impl<E: Engine> Engine for Faulty<E> {
         self.inner.progress(out);
     }
 
-    fn hears(&self, member: NodeId) -> Option<bool> {
-        self.inner.hears(member)
+    fn is_reachable(&self, member: NodeId) -> Option<bool> {
+        self.inner.is_reachable(member)
     }
 
     fn check(&self) -> u64 {

@@ -45,7 +45,7 @@ pub(crate) async fn led_by_node_1<E: Engine>() -> [Node<Ledger>; 3] {
         .config
         .election_timeout_min(hour)
         .election_timeout_max(hour)
-        .request_deadline(hour);
+        .request_timeout(hour);
     let [two, three] = [2, 3].map(|id| setup.start_node(id, Ledger::default()));
     // The first election needs no timeout, so another node wins it if the machine is busy.
     while one.wait_for_leader().await.unwrap() != NodeId(1) {

@@ -17,7 +17,7 @@ use crate::harness::ledger::{Ledger, ledgers, number};
 fn on_files<E>(members: impl IntoIterator<Item = u64>) -> ClusterSetup<E, FileLog> {
     // The last member to stop waits half of this timeout for a leadership transfer.
     ledgers(members)
-        .config(NodeConfig::default().request_deadline(Duration::from_secs(2)))
+        .config(NodeConfig::default().request_timeout(Duration::from_secs(2)))
         .on_files()
 }
 

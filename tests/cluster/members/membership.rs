@@ -237,7 +237,7 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     assert_eq!((refusal.node, refusal.known), (NodeId(wiped), known));
     assert!(
         refused
-            .notes
+            .warnings
             .iter()
             .any(|note| note.contains("remove node") && note.contains("add it again"))
     );
@@ -280,9 +280,12 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
         };
         let status = status.wait_for(knows_removal).await.unwrap().clone();
         assert!(
-            status.notes.iter().any(|note| note.contains("was removed")),
+            status
+                .warnings
+                .iter()
+                .any(|note| note.contains("was removed")),
             "{:?}",
-            status.notes
+            status.warnings
         );
         let refused = removed_node.propose(number(1)).await.unwrap_err();
         assert!(

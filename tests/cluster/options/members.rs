@@ -98,7 +98,7 @@ impl<'a> Trial<'a> {
             let node = &nodes[self.written as usize % nodes.len()];
             let answered = tokio::select! {
                 answered = timeout(NEVER / 2, node.propose(1)) => answered.map_err(|_| "a write times out")?,
-                never = await_apply_threads(node, self.options.request_deadline / 4) => match never {},
+                never = await_apply_threads(node, self.options.request_timeout / 4) => match never {},
             };
             let response = answered.map_err(|error| format!("a write fails: {error}"))?;
             if response != self.written {

@@ -32,7 +32,7 @@ async fn option_out_of_range_prevents_start() {
     let too_short = Duration::from_nanos(1);
     let of_raft = |config| refusal::<Raft>(NodeConfig::default(), config);
     let of_paxos = |config| refusal::<MultiPaxos>(NodeConfig::default(), config);
-    let never = NodeConfig::default().change_deadline(Duration::ZERO);
+    let never = NodeConfig::default().membership_timeout(Duration::ZERO);
     for (option, refused) in [
         (
             "catch_up_timeout",
@@ -47,11 +47,11 @@ async fn option_out_of_range_prevents_start() {
             of_paxos(MultiPaxosConfig::default().window_entries_max(u64::MAX)),
         ),
         (
-            "change_deadline",
+            "membership_timeout",
             refusal::<Raft>(never.clone(), RaftConfig::default()),
         ),
         (
-            "change_deadline",
+            "membership_timeout",
             refusal::<MultiPaxos>(never, MultiPaxosConfig::default()),
         ),
     ] {

@@ -208,7 +208,7 @@ pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>(
 }
 
 pub(crate) async fn local_backup_without_leader_succeeds<E: Engine>() {
-    let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
+    let config = NodeConfig::default().request_timeout(Duration::from_secs(2));
     let nodes = in_memory::<E>(&config);
     for count in 0..20 {
         while nodes[0].propose(number(count)).await.is_err() {}

@@ -82,7 +82,7 @@ pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
     }
     if E::CAPABILITIES.leader {
         eventually("quiescence", async || {
-            host.resting(1).is_some() && host.resting(2).is_some()
+            host.quiescent(1).is_some() && host.quiescent(2).is_some()
         })
         .await;
     }

@@ -142,7 +142,7 @@ pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine
     );
     let refused = |node: &Node<Ledger>| {
         node.status()
-            .notes
+            .warnings
             .iter()
             .any(|note| note.contains("of cluster") && note.contains(NEW))
     };

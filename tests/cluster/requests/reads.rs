@@ -58,7 +58,7 @@ pub(crate) async fn reads_at_every_level_meet_their_guarantee<E: Engine>() {
 }
 
 pub(crate) async fn read_of_unreached_index_times_out<E: Engine>() {
-    let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
+    let config = NodeConfig::default().request_timeout(Duration::from_secs(2));
     let nodes = in_memory::<E>(&config);
     let (index, _) = nodes[0].propose_indexed(number(1)).await.unwrap();
     let never = nodes[0]

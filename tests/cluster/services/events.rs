@@ -122,7 +122,7 @@ pub(crate) async fn timer_wakes_quiescent_group<E: Engine>() {
             .start()
             .unwrap()
     });
-    let is_quiescent = || hosts.iter().all(|host| host.status().resting == 1);
+    let is_quiescent = || hosts.iter().all(|host| host.status().quiescent == 1);
     // On a loaded machine, a timer may fire before the group has become quiescent.
     for round in 0.. {
         nodes[0]

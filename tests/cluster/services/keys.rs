@@ -213,7 +213,7 @@ pub(crate) async fn changes_replay_and_recovery_omit_retries_of_keys<E: Engine>(
 pub(crate) async fn first_key_waits_for_stopped_member_and_for_finalize<E: Engine>() {
     let config = NodeConfig::default()
         .manual_finalize(true)
-        .request_deadline(Duration::from_secs(2));
+        .request_timeout(Duration::from_secs(2));
     let setup = ClusterSetup::<E>::new("jobs", [1, 2, 3])
         .config(config)
         .on_files();
@@ -251,7 +251,7 @@ pub(crate) async fn keys_of_quiescent_groups_are_separate<E: Engine>() {
         !E::CAPABILITIES.leader
             || hosts
                 .iter()
-                .all(|host| host.status().resting == groups.len())
+                .all(|host| host.status().quiescent == groups.len())
     };
     eventually("all groups quiesce", are_quiescent).await;
     for (number, members) in (0..).zip(&groups) {

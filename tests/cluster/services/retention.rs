@@ -87,7 +87,7 @@ pub(crate) async fn keep_bytes_on_restarted_host_retains_log_and_quiesces<E: Eng
         write_round(&node, round).await;
         assert_retains(&node, round.saturating_sub(1), round).await;
         eventually("the group quiesces", async || {
-            !E::CAPABILITIES.leader || host.status().resting == 1
+            !E::CAPABILITIES.leader || host.status().quiescent == 1
         })
         .await;
         host.shutdown().await;
@@ -179,7 +179,7 @@ pub(crate) async fn keep_duration_holds_when_shared_log_requests_compaction<E: E
     .await;
     assert!(!is_start_compacted(&node).await);
     eventually("the group quiesces", async || {
-        !E::CAPABILITIES.leader || host.status().resting == 1
+        !E::CAPABILITIES.leader || host.status().quiescent == 1
     })
     .await;
     host.shutdown().await;

@@ -136,7 +136,7 @@ async fn end_while_blocked(
 }
 
 fn short_timeout() -> NodeConfig {
-    NodeConfig::default().request_deadline(Duration::from_secs(2))
+    NodeConfig::default().request_timeout(Duration::from_secs(2))
 }
 
 pub(crate) async fn shutdown_during_command_fails_requests_and_skips_backlog<E: Engine>() {
@@ -201,7 +201,7 @@ pub(crate) async fn failure_during_command_fails_waiting_read_with_cause<E: Engi
 
 pub(crate) async fn shutdown_completes_accepted_requests_and_refuses_others<E: Engine>() {
     let mut site = Site::new(&[1]);
-    site.setup.config.request_deadline = Duration::from_secs(120);
+    site.setup.config.request_timeout = Duration::from_secs(120);
     let controls = Arc::<Controls>::default();
     let node = start::<E>(&site, 1, &controls).await;
     sum(&node).await;

@@ -30,7 +30,7 @@ impl Site {
         let config = NodeConfig::default()
             .keep_bytes(0)
             .keep_bytes_max(1 << 20)
-            .request_deadline(Duration::from_secs(20));
+            .request_timeout(Duration::from_secs(20));
         let setup = ClusterSetup::new("jobs", members.to_vec())
             .config(config)
             .on_files();

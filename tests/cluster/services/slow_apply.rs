@@ -17,7 +17,7 @@ use super::site::{Site, numbers};
 /// Returns a site with one initial member, whose requests time out after 2 s.
 fn short_timeout() -> Site {
     let mut site = Site::new(&[1]);
-    site.setup.config.request_deadline = Duration::from_secs(2);
+    site.setup.config.request_timeout = Duration::from_secs(2);
     site
 }
 

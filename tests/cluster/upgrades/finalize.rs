@@ -240,7 +240,7 @@ pub(super) async fn groups_that_await_finalize_quiesce_and_finalize_separately<E
         if version == 1 {
             await_automatic_agreement(&groups[1][0]).await;
             eventually("all groups quiesce", async || {
-                !E::CAPABILITIES.leader || hosts.iter().all(|host| host.status().resting == 2)
+                !E::CAPABILITIES.leader || hosts.iter().all(|host| host.status().quiescent == 2)
             })
             .await;
             finalize(&groups[0][1]).await;

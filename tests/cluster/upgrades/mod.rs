@@ -185,7 +185,7 @@ fn on_files<E>() -> ClusterSetup<E, FileLog> {
         .heartbeat(Duration::from_millis(30))
         .election_timeout_min(Duration::from_millis(300))
         .election_timeout_max(Duration::from_millis(600))
-        .request_deadline(Duration::from_secs(30));
+        .request_timeout(Duration::from_secs(30));
     ClusterSetup::new("jobs", 1..=3).config(config).on_files()
 }
 

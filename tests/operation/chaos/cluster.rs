@@ -38,7 +38,7 @@ impl Proxied {
             wires.insert((from, to), wire);
         }
         // Detect a dead peer within 1 s.
-        let config = TcpConfig::default().silence_max(Duration::from_secs(1));
+        let config = TcpConfig::default().idle_timeout(Duration::from_secs(1));
         let setup = ClusterSetup::<Selected>::new("chaos", MEMBERS).transports(move |id| {
             network
                 .listen(id)

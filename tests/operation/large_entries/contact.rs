@@ -133,9 +133,9 @@ async fn leader_that_only_trickles_bytes_is_replaced() {
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 #[test]
 fn transmission_extends_no_lease_and_confirms_no_read() {
-    use quorate::Role;
     use quorate::config::{MultiPaxosConfig, RaftConfig};
     use quorate::engine::Engine;
+    use quorate::runtime::Role;
     use testkit::protocol::{Cluster, timing, voters};
 
     fn check<E: Engine>(options: E::Options) {

@@ -32,8 +32,8 @@ async fn check_client(
     members: impl Iterator<Item = (NodeId, Arc<dyn Endpoint>)>,
 ) {
     let config = ClientConfig::default()
-        .deadline(TIMEOUT)
-        .attempt_max(TIMEOUT);
+        .request_timeout(TIMEOUT)
+        .attempt_timeout(TIMEOUT);
     let client = Client::<Tasks>::with_config(members, config);
     assert_eq!(client.execute(&Command::Emit).await, Ok(1));
     let sessions = samples(node, "quorate_sessions").await;

@@ -69,7 +69,7 @@ fn start_on_disk(directory: &Path) -> Node<OnDisk<DiskTasks>> {
         .heartbeat(Duration::from_millis(10))
         .election_timeout_min(Duration::from_millis(50))
         .election_timeout_max(Duration::from_millis(100))
-        .request_deadline(Duration::from_millis(200));
+        .request_timeout(Duration::from_millis(200));
     lone_node("tasks", state).config(config).start().unwrap()
 }
 

@@ -97,8 +97,8 @@ async fn failing_receiver_is_a_problem_until_it_accepts() {
     wait_for_problems(&nodes, OutboxStuck, 0).await;
     assert_eq!(values(&nodes, "quorate_outbox_wait_seconds").await, [0; 3]);
     assert!(values(&nodes, "quorate_outbox_deliveries_total").await[2] > 0);
-    let notes = nodes.iter().flat_map(|node| node.status().notes);
-    assert!(notes.into_iter().any(|note| note.contains("503")));
+    let warnings = nodes.iter().flat_map(|node| node.status().warnings);
+    assert!(warnings.into_iter().any(|note| note.contains("503")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,7 +140,7 @@ async fn stuck_outboxes_of_quiescent_groups_show_in_group_0() {
     nodes[0].propose(Command::Emit).await.unwrap();
     wait_for_problems(&group_0, OutboxStuck, 1).await;
     // The groups of a leaderless engine do not quiesce.
-    let is_quiescent = || hosts.iter().all(|host| host.resting(7).is_some());
+    let is_quiescent = || hosts.iter().all(|host| host.quiescent(7).is_some());
     for _ in 0..20 {
         sleep(Duration::from_millis(200)).await;
         let problem = problems(&group_0[1], OutboxStuck).await.remove(0);

@@ -88,7 +88,7 @@ async fn unknown_host_name_is_logged_once() {
     sleep(Duration::from_millis(300)).await;
     assert_eq!(lines(), 1);
     let shown = a.tcp.peers().remove(0).refusal.unwrap();
-    assert_eq!(shown.kind, PeerRefusalKind::OutOfReach);
+    assert_eq!(shown.kind, PeerRefusalKind::Unreachable);
     assert!(
         shown.reason.contains(NAME) && shown.reason.contains("not found"),
         "{}",

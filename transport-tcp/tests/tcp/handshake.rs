@@ -116,7 +116,7 @@ async fn wrong_node_at_address_is_refused() {
     assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::WrongNode));
     let mut reports = [c.refusal().await.1, c.refusal().await.1];
     // The status of node 3 shows whichever refusal came last.
-    let kinds = [PeerRefusalKind::WrongNode, PeerRefusalKind::Stranger];
+    let kinds = [PeerRefusalKind::WrongNode, PeerRefusalKind::UnknownPeer];
     assert!(status_refusal_kind(&c).is_some_and(|kind| kinds.contains(&kind)));
     reports.sort();
     assert!(

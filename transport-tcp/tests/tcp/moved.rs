@@ -146,7 +146,7 @@ async fn peer_outage_and_recovery_are_logged_once() {
     let why = shown.refusal.unwrap();
     assert_eq!(
         (shown.reach, why.kind),
-        (ConnectionState::Closed, PeerRefusalKind::OutOfReach)
+        (ConnectionState::Closed, PeerRefusalKind::Unreachable)
     );
     assert!(why.reason.contains("refused"), "{}", why.reason);
     drop(reserved_port);

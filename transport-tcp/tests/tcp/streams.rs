@@ -170,7 +170,7 @@ async fn dialer_that_fails_hangs_or_panics_is_retried() {
 async fn error_of_dialer_reaches_operator() {
     let failing = async |_: String| Err::<ByteStream, _>(io::Error::other("the tunnel is closed"));
     let _one = start(&DuplexNetwork::default(), 1, |tcp| tcp.with_dialer(failing));
-    sleep(config().silence_max * 2).await;
+    sleep(config().idle_timeout * 2).await;
     assert_eq!(
         captured_log::lines_with(&["WARN", URLS[1].1, "the tunnel is closed"]),
         1

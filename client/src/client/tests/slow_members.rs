@@ -119,7 +119,7 @@ async fn silent_member_delays_request_by_half_an_attempt() {
         let (client, _) = with_sick_leader([(); 3].map(|()| failure.clone()));
         let begun = Instant::now();
         client.execute(&1).await.unwrap();
-        let half = ClientConfig::default().attempt_max / 2;
+        let half = ClientConfig::default().attempt_timeout / 2;
         assert!(begun.elapsed() <= half + 3 * LATENCY, "{failure:?}");
     }
 }

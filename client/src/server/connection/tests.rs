@@ -32,7 +32,7 @@ async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn slow_backup_reader_still_gets_final_reply() {
-    let pause = ClientListenerConfig::default().frame_max * 2;
+    let pause = ClientListenerConfig::default().io_timeout * 2;
     let permit = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
     assert_eq!(
         received_after_a_pause(Reservation::Chunk(permit), pause).await,

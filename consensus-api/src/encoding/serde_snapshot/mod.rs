@@ -359,7 +359,7 @@ macro_rules! snapshot_with_serde {
             from: &mut dyn ::std::io::Read,
         ) -> ::core::result::Result<(), $crate::Failure> {
             let read = $crate::snapshot_with_serde!(@select read, version, $first $(, $since => $form)*);
-            $crate::OldState(&mut *self).free();
+            $crate::internal::OldState(&mut *self).free();
             *self = read(from)?;
             Ok(())
         }
@@ -374,8 +374,8 @@ macro_rules! snapshot_with_serde {
     };
     (@select $function:ident, $version:ident, $first:ty $(, $since:literal => $form:ty)*) => {{
         let functions = [
-            <$first as $crate::StateFormat<Self>>::$function
-            $(, <$form as $crate::StateFormat<Self>>::$function)*
+            <$first as $crate::internal::StateFormat<Self>>::$function
+            $(, <$form as $crate::internal::StateFormat<Self>>::$function)*
         ];
         functions[[0 $(, $since)*].into_iter().rposition(|since: u32| since <= $version).unwrap_or(0)]
     }};
@@ -390,7 +390,7 @@ macro_rules! snapshot_with_serde {
         }
 
         fn restore(&mut self, from: &mut dyn ::std::io::Read) -> ::core::result::Result<(), $crate::Failure> {
-            $crate::OldState(&mut *self).free();
+            $crate::internal::OldState(&mut *self).free();
             *self = $crate::SerdeSnapshot::<Self>::read_from(from)?;
             Ok(())
         }

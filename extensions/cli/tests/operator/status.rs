@@ -21,7 +21,7 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
         node.warn(format!("{SUSPICION}\x1b[2J\nNo problems?"));
         eventually("the warnings are in the status", async || {
             node.status()
-                .notes
+                .warnings
                 .iter()
                 .any(|note| note.starts_with(SUSPICION))
         })

@@ -137,7 +137,10 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
                 .all(|(at, command)| history[*at] == *command)
     );
     assert_replicas_agree(&nodes, &history).await;
-    let warnings: Vec<String> = nodes.iter().flat_map(|node| node.status().notes).collect();
+    let warnings: Vec<String> = nodes
+        .iter()
+        .flat_map(|node| node.status().warnings)
+        .collect();
     assert!(
         warnings.iter().any(|note| note.contains("suspected")),
         "no node has received the false gossip"

@@ -285,7 +285,7 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
         .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
         .manual_finalize(flags.is_on("manual-finalize"))
         // etcd's request timeout, which its clients expect.
-        .request_deadline(Duration::from_secs(5).saturating_add(election.saturating_mul(2)));
+        .request_timeout(Duration::from_secs(5).saturating_add(election.saturating_mul(2)));
     config
         .check()
         .map_err(|error| format!("--heartbeat-interval or --election-timeout: {error}"))?;

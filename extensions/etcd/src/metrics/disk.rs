@@ -99,8 +99,6 @@ impl<L: LogStorage> LogStorage for MeteredLog<L> {
         self.log.reader()
     }
 
-    fn prefetch_parts(&self) {}
-
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
         self.log.snapshots()
     }

@@ -47,7 +47,7 @@ pub(super) async fn start(election_timeout: Duration) -> (LocalNetwork, Vec<Memb
         let watches = state.watches();
         let node = Node::builder("calls", id, 1..=3_u64, state)
             .engine::<Raft>()
-            .config(NodeConfig::default().request_deadline(5 * TIMEOUT))
+            .config(NodeConfig::default().request_timeout(5 * TIMEOUT))
             .storage(MemoryLog::new())
             .transport(network.transport(id))
             .start()

@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 async fn connect_to_first(members: u64) -> (Node<State>, Channel) {
     let (node, url) = super::start_plain(
         members,
-        NodeConfig::default().request_deadline(Duration::from_secs(2)),
+        NodeConfig::default().request_timeout(Duration::from_secs(2)),
     )
     .await;
     (

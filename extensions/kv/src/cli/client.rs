@@ -38,7 +38,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Executes the commands and prints the replies. An error states whether the command may have been
 /// applied.
 pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
-    let config = ClientConfig::default().deadline(options.deadline);
+    let config = ClientConfig::default().request_timeout(options.deadline);
     let servers = unique_peers(&options.servers, "--servers")?;
     let credentials = credentials(options.secret_file, options.tls_ca)?;
     let members = Remote::members_with_credentials(options.cluster, servers.iter(), credentials);

@@ -125,9 +125,9 @@ impl StoreOptions {
     pub(crate) fn configs(&self, limits: &Limits) -> Configs {
         let mut configs = Configs::default();
         let election_timeout_max = Duration::from_millis(self.election_timeout_ms);
-        let request_deadline = configs
+        let request_timeout = configs
             .node
-            .request_deadline
+            .request_timeout
             .max(election_timeout_max * 5 / 2);
         configs.node = configs
             .node
@@ -136,7 +136,7 @@ impl StoreOptions {
             .leader_placement(self.leader_placement)
             .election_timeout_max(election_timeout_max)
             .election_timeout_min(election_timeout_max / 2)
-            .request_deadline(request_deadline);
+            .request_timeout(request_timeout);
         configs.log.scrub_bytes_per_second = self.scrub_rate as u64;
         configs.log.scrub_interval = Duration::from_secs(self.scrub_interval);
         configs.client_port.connections_max = limits.connections_max;

@@ -93,7 +93,7 @@ async fn start(directory: &Path, cuts: &[Key], log_segments: u64) -> Result<Runn
             .transport(network.transport(id));
         let host = host
             .engine::<Raft>()
-            .group_config(NodeConfig::default().request_deadline(ATTEMPT_DEADLINE))
+            .group_config(NodeConfig::default().request_timeout(ATTEMPT_DEADLINE))
             .start()?;
         let config = PartitionsConfig::default().request_deadline(DEADLINE);
         let builder =

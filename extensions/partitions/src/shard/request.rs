@@ -179,8 +179,8 @@ impl<C: Payload> Payload for ShardCommand<C> {
         self.bytes
     }
 
-    fn form() -> PayloadSchema {
-        C::form()
+    fn schema() -> PayloadSchema {
+        C::schema()
     }
 }
 

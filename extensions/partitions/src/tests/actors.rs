@@ -57,7 +57,7 @@ impl<S: Partition> HostProgram for Actor<S> {
     }
 
     fn quiescent_groups(&self) -> usize {
-        self.host.status().resting
+        self.host.status().quiescent
     }
 
     fn keys() -> Vec<Vec<u8>> {

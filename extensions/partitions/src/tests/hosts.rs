@@ -30,7 +30,7 @@ fn open(host: &Host<Raft>) -> PartitionsBuilder<Table, AutoEngine, Raft> {
 
 fn in_memory(count: u64) -> Vec<Host<Raft>> {
     let config = NodeConfig::default()
-        .request_deadline(LONG)
+        .request_timeout(LONG)
         .command_bytes_max(4 << 10);
     let setup = ClusterSetup::new("table", 1..=count)
         .config(config)

@@ -140,7 +140,7 @@ impl FaultState {
         let storage = wrap(self.replica_faults.wrap(&process, storage));
         let transport = self.replica_faults.wrap(&process, transport);
         let config =
-            HostConfig::default().rests(!self.state().without_heartbeats.contains(&process.id()));
+            HostConfig::default().quiesce(!self.state().without_heartbeats.contains(&process.id()));
         let builder = process
             .host_builder("table", storage, transport)
             .engine::<E>();

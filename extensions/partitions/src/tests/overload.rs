@@ -49,7 +49,7 @@ async fn with_blocked_replica(
     config: PartitionsConfig,
 ) -> ([Partitions<Table>; 2], mpsc::Sender<()>) {
     let groups = NodeConfig::default()
-        .request_deadline(LONG)
+        .request_timeout(LONG)
         .apply_on(Some(ApplyOn::Thread));
     let setup = ClusterSetup::<Raft>::new("table", 1..=2)
         .config(groups)

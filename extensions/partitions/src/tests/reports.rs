@@ -186,7 +186,7 @@ fn idle_traffic(
     let is_awake = |sim: &Simulation<Actor>| {
         sim.nodes()
             .into_iter()
-            .any(|host| sim.app(host).unwrap().host.status().resting <= partitions as usize)
+            .any(|host| sim.app(host).unwrap().host.status().quiescent <= partitions as usize)
     };
     let before = world.sim.traffic().bytes;
     assert!(

@@ -34,7 +34,7 @@ impl Cluster {
         let addresses = (1..=5)
             .map(|id| (id, network.address(id).to_string()))
             .collect();
-        let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
+        let config = NodeConfig::default().request_timeout(Duration::from_secs(2));
         let setup = ClusterSetup::new("table", 1..=3)
             .config(config)
             .for_hosts_on_files();

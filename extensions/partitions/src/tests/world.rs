@@ -255,7 +255,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
                 .chain(replicas)
             {
                 let members = &status.membership;
-                let warnings = &status.notes;
+                let warnings = &status.warnings;
                 let members = (members.voters(), members.outgoing(), members.learners());
                 writeln!(
                     state,

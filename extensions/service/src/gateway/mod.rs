@@ -25,9 +25,9 @@
 //! | a response, or a line of a stream | fixed | 64 MiB |
 //! | all unread responses over 64 KiB; all such lines | half of `answers_bytes_max` each, and one more response or line | 32 MiB |
 //! | change streams | one for each MiB of `answers_bytes_max`, and half of the connections | 64 |
-//! | the TLS handshake; the first 64 KiB of a body; its remainder; a response that is not read | `frame_max` each | 10 s |
-//! | an idle connection; a stream that is not read | `idle_max`; Linux closes a connection that is not read after 1 min | 10 min |
-//! | a handler | 3 × `request_deadline` | 15 s |
+//! | the TLS handshake; the first 64 KiB of a body; its remainder; a response that is not read | `io_timeout` each | 10 s |
+//! | an idle connection; a stream that is not read | `idle_timeout`; Linux closes a connection that is not read after 1 min | 10 min |
+//! | a handler | 3 × `request_timeout` | 15 s |
 //!
 //! JSON cannot represent NaN, infinity, or a map whose keys are tuples or structs. Such a value is
 //! the error `not_json`. `Some(())` and `Some(None)` become `null`, like `None`.

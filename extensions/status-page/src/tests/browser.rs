@@ -70,7 +70,7 @@ fn with_markup() -> FakeNode {
     let status = Status {
         connections,
         membership,
-        notes: vec![MARKUP.to_owned()],
+        warnings: vec![MARKUP.to_owned()],
         ..leader()
     };
     FakeNode {

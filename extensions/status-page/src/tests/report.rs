@@ -184,7 +184,7 @@ fn member_that_refuses_a_duplicate_process_is_not_to_be_removed() {
             .map(|remedy| remedy.command)
             .collect::<Vec<_>>()
     };
-    assert!(commands(PeerRefusalKind::OutOfReach).contains(&"quorate remove 3".to_owned()));
+    assert!(commands(PeerRefusalKind::Unreachable).contains(&"quorate remove 3".to_owned()));
     assert!(commands(PeerRefusalKind::SameNode).is_empty());
 }
 

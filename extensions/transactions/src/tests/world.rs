@@ -96,7 +96,7 @@ impl HostProgram for App {
     }
 
     fn quiescent_groups(&self) -> usize {
-        self.host.as_ref().map_or(0, |host| host.status().resting)
+        self.host.as_ref().map_or(0, |host| host.status().quiescent)
     }
 
     fn keys() -> Vec<Vec<u8>> {

@@ -73,13 +73,13 @@ pub(super) fn peers_of(pairs: &Pairs, node: NodeId) -> Vec<NodeId> {
 
 /// Returns voters other than `excluded` that could take over, and that are all connected to each
 /// other.
-pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeId> {
+pub(super) fn healthy_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeId> {
     let voters = health
         .members
         .iter()
         .filter(|member| health.is_voter(member.node) && Some(member.node) != excluded);
     let mut fit: Vec<NodeId> = voters
-        .filter(|voter| is_fit(health, voter))
+        .filter(|voter| is_healthy(health, voter))
         .map(|voter| voter.node)
         .collect();
     let mut broken = broken_links(health);
@@ -91,7 +91,7 @@ pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeI
 }
 
 /// Returns whether `member` takes part, has no error, and has committed and applied the log.
-fn is_fit(health: &Health, member: &MemberHealth) -> bool {
+fn is_healthy(health: &Health, member: &MemberHealth) -> bool {
     let problems = health.reports().flat_map(|report| &report.problems);
     let mut own = problems.filter(|problem| problem.node == Some(member.node));
     let is_disabled = own.any(|problem| {

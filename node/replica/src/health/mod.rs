@@ -192,19 +192,20 @@ impl Health {
     /// Returns the voters that could take over. A voter is fit if it responds, has no problem of
     /// the severity `Error`, has committed and applied the log, and is connected to all other fit
     /// voters.
-    pub fn fit_voters(&self) -> Vec<NodeId> {
-        links::fit_voters(self, None)
+    pub fn healthy_voters(&self) -> Vec<NodeId> {
+        links::healthy_voters(self, None)
     }
 
-    /// Returns by how many voters the [fit voters](Self::fit_voters) exceed a quorum, or `None` if
+    /// Returns by how many voters the [healthy voters](Self::healthy_voters) exceed a quorum, or `None` if
     /// less than a quorum is fit.
     pub fn failures_tolerated(&self) -> Option<usize> {
-        self.surplus(&self.fit_voters())
+        self.surplus(&self.healthy_voters())
     }
 
-    /// Returns whether a quorum of [fit voters](Self::fit_voters) remains if `node` stops.
+    /// Returns whether a quorum of [healthy voters](Self::healthy_voters) remains if `node` stops.
     pub fn can_stop(&self, node: NodeId) -> bool {
-        self.surplus(&links::fit_voters(self, Some(node))).is_some()
+        self.surplus(&links::healthy_voters(self, Some(node)))
+            .is_some()
     }
 
     /// Returns whether any member that has responded has a leader or, with a leaderless engine,

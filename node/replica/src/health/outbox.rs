@@ -12,7 +12,7 @@ use consensus_api::{NodeId, Time};
 use crate::config::NodeConfig;
 use crate::health::text::{approximate, truncate};
 
-/// The time for which the oldest event may wait, as a multiple of `request_deadline`. It exceeds
+/// The time for which the oldest event may wait, as a multiple of `request_timeout`. It exceeds
 /// the timeout of an acknowledgement.
 const WAIT_DEADLINES_MAX: u32 = 2;
 
@@ -82,7 +82,7 @@ impl OutboxWatch {
         config: &NodeConfig,
     ) -> Option<Condition> {
         let waited = self.waited(now);
-        if waited < config.request_deadline * WAIT_DEADLINES_MAX {
+        if waited < config.request_timeout * WAIT_DEADLINES_MAX {
             return None;
         }
         let (detail, remedy) = match &self.last_error {

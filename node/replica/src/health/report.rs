@@ -84,7 +84,7 @@ pub struct Link {
 impl Link {
     fn new(connection: &PeerConnection) -> Self {
         let kind = |refusal| match refusal {
-            PeerRefusalKind::OutOfReach => ProblemKind::MemberUnreachable,
+            PeerRefusalKind::Unreachable => ProblemKind::MemberUnreachable,
             PeerRefusalKind::Cluster => ProblemKind::ClusterMismatch,
             _ => ProblemKind::HandshakeRefused,
         };

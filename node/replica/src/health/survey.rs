@@ -233,7 +233,7 @@ pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> He
     }
     let mut health = check.finish(status, &KnownPeers::new(), &unasked, Duration::MAX, now);
     health.warnings = status
-        .notes
+        .warnings
         .iter()
         .map(|note| (LogTime::ZERO, note.clone()))
         .collect();

@@ -159,7 +159,7 @@ fn slow_syncs_count_in_a_row_and_expire() {
 }
 
 #[test]
-fn member_without_reports_is_fit_only_if_leader_knows_its_progress() {
+fn member_without_reports_is_healthy_only_if_leader_knows_its_progress() {
     let tolerated =
         |status: &Status| Health::from_status(status, Index(9), NOW).failures_tolerated();
     assert_eq!(tolerated(&status(2)), None);
@@ -187,7 +187,7 @@ fn member_without_reports_is_fit_only_if_leader_knows_its_progress() {
 }
 
 #[test]
-fn member_with_refused_disk_is_not_fit() {
+fn member_with_refused_disk_is_not_healthy() {
     // The leader has the progress of node 3's former disk.
     let leader = Status {
         peers: vec![progress(2, 9), progress(3, 9)],
@@ -195,14 +195,14 @@ fn member_with_refused_disk_is_not_fit() {
     };
     for kind in [ProblemKind::StoreRefused, ProblemKind::ClusterMismatch] {
         let mut health = Health::from_status(&leader, Index(9), NOW);
-        assert_eq!(health.fit_voters(), [1, 2, 3].map(NodeId));
+        assert_eq!(health.healthy_voters(), [1, 2, 3].map(NodeId));
         let Contact::Reported(own) = &mut health.members[0].contact else {
             panic!("the leader has no report");
         };
         let refusal = Condition::warning(kind, "the disk is refused", "");
         own.problems
             .push(Problem::new(Some(NodeId(3)), refusal, NOW));
-        assert_eq!(health.fit_voters(), [1, 2].map(NodeId), "{kind:?}");
+        assert_eq!(health.healthy_voters(), [1, 2].map(NodeId), "{kind:?}");
     }
 }
 

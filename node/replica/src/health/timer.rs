@@ -16,7 +16,7 @@ use crate::config::NodeConfig;
 use crate::control_entry::PendingTimer;
 use crate::health::text::approximate;
 
-/// The time for which a timer may repeat, as a multiple of `request_deadline`.
+/// The time for which a timer may repeat, as a multiple of `request_timeout`.
 const REPEAT_DEADLINES_MAX: u32 = 12;
 
 /// The recent history of the earliest timer.
@@ -63,7 +63,7 @@ impl TimerWatch {
         }
         let duration = match &self.repetition {
             // A long pause is an outage, in which a backlog could not shrink.
-            Some(last) => last.duration + now.since(last.fired_at).min(config.request_deadline),
+            Some(last) => last.duration + now.since(last.fired_at).min(config.request_timeout),
             None if after.follows_firing => Duration::ZERO,
             // The firing may have removed the timer, and a later command may have set it again.
             None => return,
@@ -92,7 +92,7 @@ impl TimerWatch {
 
     /// Returns whether the timer has repeated for too long.
     pub(crate) fn is_loop(&self, config: &NodeConfig) -> bool {
-        let duration_max = config.request_deadline * REPEAT_DEADLINES_MAX;
+        let duration_max = config.request_timeout * REPEAT_DEADLINES_MAX;
         self.repetition
             .as_ref()
             .is_some_and(|repetition| repetition.duration >= duration_max)
@@ -102,7 +102,7 @@ impl TimerWatch {
     /// none, because the loop may have ended on the other members.
     pub(crate) fn condition(&self, now: Time, config: &NodeConfig) -> Option<Condition> {
         let last = self.repetition.as_ref()?;
-        if !self.is_loop(config) || now.since(last.fired_at) > config.request_deadline {
+        if !self.is_loop(config) || now.since(last.fired_at) > config.request_timeout {
             return None;
         }
         let cause = format!(

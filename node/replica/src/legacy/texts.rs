@@ -98,7 +98,7 @@ impl<'a> Incompatibility<'a> {
     }
 }
 
-/// The warning that the last snapshot has failed. [`Status::notes`](crate::Status::notes) carries
+/// The warning that the last snapshot has failed. [`Status::warnings`](crate::Status::notes) carries
 /// it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct SnapshotFailure<'a> {

@@ -39,9 +39,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether the engine has an unsent commit index or similar state, which the next
-    /// entries would carry at no cost. See [`Engine::has_news`].
-    pub fn has_news(&self) -> bool {
-        self.stopped.is_none() && self.engine.has_news()
+    /// entries would carry at no cost. See [`Engine::has_unsent_commit`].
+    pub fn has_unsent_commit(&self) -> bool {
+        self.stopped.is_none() && self.engine.has_unsent_commit()
     }
 
     /// Returns the cause of the stop, or `None` while the replica runs.
@@ -114,7 +114,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the recent warnings for the operator, with the newest last.
-    pub fn notes(&self) -> &[String] {
+    pub fn warnings(&self) -> &[String] {
         self.cx.warnings.texts()
     }
 

@@ -42,7 +42,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     pub(super) fn hears_quorum(&self) -> bool {
         let voters = self.engine.membership().voters().iter();
-        let heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
+        let heard = voters.filter(|voter| self.engine.is_reachable(**voter) == Some(true));
         heard.count() >= self.engine.voters_needed()
     }
 
@@ -64,7 +64,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let position = self.waiting_position()?;
         let watch = &self.commit_watch;
         let stalled_for = now.since(watch.since);
-        if watch.position != Some(position) || stalled_for < self.cx.config.request_deadline {
+        if watch.position != Some(position) || stalled_for < self.cx.config.request_timeout {
             return None;
         }
         let cause = format!(

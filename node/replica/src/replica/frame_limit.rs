@@ -37,7 +37,7 @@ impl RefusedFrame {
     /// Returns whether the peer still needs the frame. An engine sends the frame again within a few
     /// heartbeats for as long as that is so.
     fn is_current(&self, now: Time, config: &NodeConfig) -> bool {
-        now.since(self.at) < config.request_deadline
+        now.since(self.at) < config.request_timeout
     }
 }
 

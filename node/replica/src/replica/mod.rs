@@ -265,7 +265,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn set_room(&mut self, room: DiskSpace) {
         if self.log.disk_space.set_disk_space(room, &mut self.cx) {
             self.succession.check_now();
-            if room != DiskSpace::Ample {
+            if room != DiskSpace::Enough {
                 self.free_history();
             }
         }
@@ -367,9 +367,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.requests.proposals.awaits_events() {
             self.update_stages();
         }
-        if !self.defers_commit_notice && self.has_news() {
+        if !self.defers_commit_notice && self.has_unsent_commit() {
             // No entry has carried the commit index, so the engine sends it alone.
-            self.step(Event::Lull);
+            self.step(Event::FlushCommit);
         }
     }
 
@@ -400,7 +400,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.requests.reads.take_ready(applied, &mut self.out.reads);
     }
 
-    /// Sets whether [`advance`](Self::advance) holds back an [unsent commit index](Self::has_news),
+    /// Sets whether [`advance`](Self::advance) holds back an [unsent commit index](Self::has_unsent_commit),
     /// so that the next entries can carry it. The default is `false`.
     pub const fn defer_commit_notice(&mut self, defers: bool) {
         self.defers_commit_notice = defers;

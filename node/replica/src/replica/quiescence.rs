@@ -68,7 +68,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// cause new work.
     pub fn can_quiesce(&self) -> bool {
         self.is_idle()
-            && self.engine.may_rest()
+            && self.engine.may_quiesce()
             && !self.is_version_pending()
             && !self
                 .placement
@@ -88,9 +88,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && (self.members.is_steady() || self.members.is_settled())
     }
 
-    /// Reports that the host of `member` was alive at time `at`. See [`Engine::hear_pulse`].
+    /// Reports that the host of `member` was alive at time `at`. See [`Engine::record_host_heartbeat`].
     pub fn record_host_heartbeat(&mut self, member: NodeId, at: Time) {
-        self.engine.hear_pulse(member, at);
+        self.engine.record_host_heartbeat(member, at);
     }
 
     /// Reports that the process of `member` has ended. See [`Engine::record_down`].
@@ -140,9 +140,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .broadcast_schema_digest(self.engine.membership(), &mut self.cx);
     }
 
-    /// Makes the engine campaign early. See [`Engine::hasten_election`].
+    /// Makes the engine campaign early. See [`Engine::campaign_early`].
     pub fn campaign_early(&mut self, now: Time, is_first: bool) {
-        self.engine.hasten_election(now, is_first);
+        self.engine.campaign_early(now, is_first);
     }
 
     /// Frees the entry cache and the buffers of a quiescent replica.

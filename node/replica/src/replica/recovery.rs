@@ -74,7 +74,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let config = Arc::new(config);
         let Recovered {
             outline: mut summary,
-            notes: mut warnings,
+            mut warnings,
             is_substitute,
             ..
         } = recovered;

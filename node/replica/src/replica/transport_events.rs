@@ -70,7 +70,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             TransportEvent::Down(peer) => self.record_down(now, peer),
             TransportEvent::Transmitting(peer) => {
-                let silence_max = self.cx.config.request_deadline;
+                let silence_max = self.cx.config.request_timeout;
                 self.engine.record_transmission(now, peer, silence_max);
                 self.renew_announcement(peer);
             }

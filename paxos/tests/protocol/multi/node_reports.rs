@@ -33,13 +33,17 @@ fn transmission_keeps_leader_in_office_until_silence_limit() {
 
 #[test]
 fn ended_process_hastens_election_only_if_it_led() {
-    for (ended, is_hastened) in [(1, true), (3, false)] {
+    for (ended, campaigns_early) in [(1, true), (3, false)] {
         let mut cluster = idle();
         let now = cluster.member(2).now;
         let follower = cluster.engine_mut(2);
         let before = follower.deadline();
         follower.record_down(now, NodeId(ended));
-        assert_eq!(follower.deadline() < before, is_hastened, "node {ended}");
+        assert_eq!(
+            follower.deadline() < before,
+            campaigns_early,
+            "node {ended}"
+        );
     }
 }
 
@@ -47,8 +51,8 @@ fn ended_process_hastens_election_only_if_it_led() {
 fn started_member_campaigns_early_only_if_chosen_as_first() {
     let mut cluster = Cluster::new(3);
     let now = cluster.member(1).now;
-    cluster.engine_mut(1).hasten_election(now, false);
-    cluster.engine_mut(3).hasten_election(now, true);
+    cluster.engine_mut(1).campaign_early(now, false);
+    cluster.engine_mut(3).campaign_early(now, true);
     assert!(cluster.engine(1).deadline() >= now + timing().election_timeout_min);
     cluster.run(timing().heartbeat);
     assert_eq!(cluster.leader(), Some(3));

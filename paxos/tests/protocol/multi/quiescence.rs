@@ -9,17 +9,17 @@ use crate::multi::{
 
 #[test]
 fn members_may_rest_only_with_leader() {
-    let resting = |cluster: &Cluster| [1, 2, 3].map(|id| cluster.engine(id).may_rest());
+    let quiescent = |cluster: &Cluster| [1, 2, 3].map(|id| cluster.engine(id).may_quiesce());
     let mut cluster = Cluster::new(3);
-    assert_eq!(resting(&cluster), [false; 3]);
+    assert_eq!(quiescent(&cluster), [false; 3]);
     cluster.begin_ballot(1);
-    assert_eq!(resting(&cluster), [false; 3]);
+    assert_eq!(quiescent(&cluster), [false; 3]);
     cluster.run(timing().heartbeat * 2);
-    assert_eq!(resting(&cluster), [true; 3]);
+    assert_eq!(quiescent(&cluster), [true; 3]);
 }
 
 #[test]
-fn leader_with_request_in_progress_may_not_rest() {
+fn leader_with_request_in_progress_may_not_quiesce() {
     let requests: [fn(&mut Cluster); 4] = [
         |cluster| _ = cluster.propose(1),
         |cluster| cluster.read(1, 1),
@@ -29,30 +29,30 @@ fn leader_with_request_in_progress_may_not_rest() {
     for (at, request) in requests.into_iter().enumerate() {
         let mut cluster = idle();
         request(&mut cluster);
-        assert!(!cluster.engine(1).may_rest(), "request {at}");
+        assert!(!cluster.engine(1).may_quiesce(), "request {at}");
     }
 }
 
 #[test]
-fn member_loading_requested_entries_may_not_rest() {
+fn member_loading_requested_entries_may_not_quiesce() {
     for id in [1, 2] {
         let mut cluster = idle();
         cluster.slow_readers.insert(id);
         cluster.inject(3, id, ballot(1, 1), Body::Ask { from: Index(1) }, &[]);
-        assert!(!cluster.engine(id).may_rest(), "node {id}");
+        assert!(!cluster.engine(id).may_quiesce(), "node {id}");
         cluster.load(id);
-        assert!(cluster.engine(id).may_rest(), "node {id}");
+        assert!(cluster.engine(id).may_quiesce(), "node {id}");
     }
 }
 
 #[test]
-fn follower_lacking_chosen_entry_may_not_rest() {
+fn follower_lacking_chosen_entry_may_not_quiesce() {
     let mut cluster = idle();
     cluster.propose(1);
     cluster.take(|packet| is_accept(packet) && packet.to == 3);
     cluster.settle();
-    assert!(cluster.engine(2).may_rest());
-    assert!(!cluster.engine(3).may_rest());
+    assert!(cluster.engine(2).may_quiesce());
+    assert!(!cluster.engine(3).may_quiesce());
 }
 
 #[test]
@@ -60,9 +60,9 @@ fn leader_with_lagging_member_may_rest_once_member_is_silent() {
     let mut cluster = idle();
     cluster.write_without(1, 1, &[3]);
     cluster.run_without(timing().heartbeat * 2, &[3]);
-    assert!(!cluster.engine(1).may_rest());
+    assert!(!cluster.engine(1).may_quiesce());
     cluster.run_without(timing().election_timeout_min, &[3]);
-    assert!(cluster.engine(1).may_rest());
+    assert!(cluster.engine(1).may_quiesce());
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn host_heartbeat_postpones_election_only_if_from_leader() {
         let mut cluster = idle();
         let follower = cluster.engine_mut(2);
         let due = follower.deadline();
-        follower.hear_pulse(NodeId(sender), due);
+        follower.record_host_heartbeat(NodeId(sender), due);
         assert_eq!(follower.deadline() > due, is_postponed, "from {sender}");
     }
 }
@@ -98,7 +98,9 @@ fn host_heartbeat_keeps_leader_only_if_member_is_up_to_date() {
         cluster.run_without(timing().heartbeat * 2, &[3]);
         cluster.wait_long();
         let now = cluster.member(1).now;
-        cluster.engine_mut(1).hear_pulse(NodeId(sender), now);
+        cluster
+            .engine_mut(1)
+            .record_host_heartbeat(NodeId(sender), now);
         cluster.fire(1);
         assert_eq!(cluster.role(1), role, "from {sender}");
     }
@@ -110,7 +112,7 @@ fn host_heartbeat_alone_does_not_get_learner_promoted() {
     let mut cluster = with_learners(windowed(3, 4));
     cluster.run_without(timing().election_timeout_max, &[4]);
     let now = cluster.member(1).now;
-    cluster.engine_mut(1).hear_pulse(NodeId(4), now);
+    cluster.engine_mut(1).record_host_heartbeat(NodeId(4), now);
     let change = cluster.change(1, &[1, 2, 3, 4], &[5]);
     cluster.run_without(timing().heartbeat * 4, &[4]);
     assert_eq!(cluster.voters(1), [1, 2, 3]);

@@ -60,7 +60,7 @@ fn voter_counts_with_flexible_quorums_follow_configured_sizes() {
 #[test]
 fn member_is_reachable_from_promise_until_silent_for_timeout() {
     let mut cluster = Cluster::new(3);
-    let heard = |cluster: &Cluster| [1, 2, 3].map(|id| cluster.engine(1).hears(NodeId(id)));
+    let heard = |cluster: &Cluster| [1, 2, 3].map(|id| cluster.engine(1).is_reachable(NodeId(id)));
     cluster.begin_ballot(1);
     cluster.advance(1, timing().heartbeat);
     cluster.turn_where(|packet| packet.to == 2);
@@ -68,7 +68,11 @@ fn member_is_reachable_from_promise_until_silent_for_timeout() {
     assert_eq!(heard(&cluster), [Some(true), Some(true), None]);
     cluster.run_without(timing().election_timeout_min, &[3]);
     assert_eq!(heard(&cluster), [Some(true), Some(true), Some(false)]);
-    assert_eq!(cluster.engine(2).hears(NodeId(1)), None, "not the leader");
+    assert_eq!(
+        cluster.engine(2).is_reachable(NodeId(1)),
+        None,
+        "not the leader"
+    );
 }
 
 /// The node would forward proposals to a proposer that still rejects them.

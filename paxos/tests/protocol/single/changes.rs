@@ -99,8 +99,8 @@ fn lagging_proposer_runs_phase_1_with_the_new_voters() {
 
 #[test]
 fn new_store_in_membership_of_lost_store_does_not_take_part() {
-    let founders = (1..=3).fold(voters(1..=3), |it, id| with_store(it, id, id.into()));
-    let mut cluster = Cluster::with_members(founders, 1);
+    let initial_members = (1..=3).fold(voters(1..=3), |it, id| with_store(it, id, id.into()));
+    let mut cluster = Cluster::with_members(initial_members, 1);
     cluster.exchange_status();
     report_store(&mut cluster, 3, 3, 33);
     assert_eq!(cluster.role(3), Role::Learner);
@@ -184,7 +184,7 @@ fn new_voter_that_never_catches_up_is_removed_again() {
     cluster.run_without(6 * timing().election_timeout_max, &[4]);
     let refusal = Outcome::Refused(Refusal::NotCaughtUp(NodeId(4)));
     assert_eq!(cluster.outcomes(1, change)[1..], [refusal]);
-    assert_eq!(cluster.engine(2).membership(), &cluster.founders);
+    assert_eq!(cluster.engine(2).membership(), &cluster.initial_members);
 }
 
 #[test]
@@ -276,8 +276,8 @@ fn change_of_member_that_loses_its_quorum_is_not_resumed_at_its_return() {
 #[test]
 fn silent_member_is_unreachable_only_a_timeout_after_the_start() {
     let mut cluster = Cluster::new(3);
-    assert_eq!(cluster.engine(1).hears(NodeId(3)), None);
+    assert_eq!(cluster.engine(1).is_reachable(NodeId(3)), None);
     cluster.run_without(2 * SECOND, &[3]);
-    let hears = [2, 3].map(|id| cluster.engine(1).hears(NodeId(id)));
+    let hears = [2, 3].map(|id| cluster.engine(1).is_reachable(NodeId(id)));
     assert_eq!(hears, [Some(true), Some(false)]);
 }

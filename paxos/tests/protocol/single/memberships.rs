@@ -25,12 +25,12 @@ fn store_of_node_3(store: StoreId) -> Event<'static, quorate_paxos::single::Mess
 #[test]
 fn unrecorded_store_votes_only_if_stores_are_not_in_use() {
     let recorded = voters(1..=3).with_store(NodeId(1), StoreId(1)).unwrap();
-    for (founders, store, role) in [
+    for (initial_members, store, role) in [
         (voters(1..=3), StoreId(33), Role::Peer),
         (recorded.clone(), StoreId::default(), Role::Peer),
         (recorded, StoreId(33), Role::Learner),
     ] {
-        let mut cluster = Cluster::with_members(founders, 1);
+        let mut cluster = Cluster::with_members(initial_members, 1);
         cluster.step(3, store_of_node_3(store));
         assert_eq!(cluster.role(3), role, "{store}");
     }

@@ -204,7 +204,7 @@ fn full_disk_frees_segments_pinned_by_idle_groups() {
     host.churn(BUSY, 300);
     host.submit(BUSY, vote(1)).unwrap();
     host.poll_storage().unwrap();
-    assert_eq!(host.start(1).unwrap().log.room(), DiskSpace::Ample);
+    assert_eq!(host.start(1).unwrap().log.room(), DiskSpace::Enough);
     disk.crash();
     assert_eq!(Host::on(&disk).entries(1).unwrap(), [entry(1, 1, 20)]);
 }
@@ -242,7 +242,7 @@ fn small_groups_on_full_disk_are_copied_only_if_all_fit() {
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), config).unwrap();
     (1..=6).for_each(|group| host.write(group, put([entry(1, 1, 1_200)])));
     plan.set_room(Some(0));
-    while host.start(1).unwrap().log.room() == DiskSpace::Ample {
+    while host.start(1).unwrap().log.room() == DiskSpace::Enough {
         host.churn(BUSY, 1);
     }
     assert!(

@@ -104,7 +104,7 @@ fn quarantine_after_damage_gives_every_group_a_new_log() {
     ));
     let config = small_config().confirmed(RecoveryMode::Quarantine);
     let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
-    assert!(host.recovered.notes.concat().contains("was set aside"));
+    assert!(host.recovered.warnings.concat().contains("was set aside"));
     assert_eq!(host.groups(), [0; 0]);
     for group in 0..3 {
         let old = before.restart(group);
@@ -138,10 +138,10 @@ fn unsafe_truncate_keeps_all_groups_up_to_damage() {
         [2, 2, 0]
     );
     assert_eq!(host.snapshot(2).unwrap().unwrap(), b"state");
-    let notes = host.recovered.notes.concat();
+    let warnings = host.recovered.warnings.concat();
     assert!(
-        notes.contains("cut off") && !notes.contains("Nothing was changed"),
-        "{notes}"
+        warnings.contains("cut off") && !warnings.contains("Nothing was changed"),
+        "{warnings}"
     );
 }
 

@@ -84,7 +84,7 @@ fn batch_waiting_for_space_is_not_reported_durable() {
     assert_eq!((host.durable(1).unwrap(), host.durable(2).unwrap()), (1, 0));
     assert_ne!(
         host.start(3).unwrap().log.room(),
-        DiskSpace::Ample,
+        DiskSpace::Enough,
         "the disk is full for all"
     );
     host.running.remove(&2);

@@ -24,7 +24,7 @@ pub fn member_with_new_disk_has_its_progress_reset<S: Subject>() {
     cluster.propose(1);
     let on_disk = |store| {
         cluster
-            .founders
+            .initial_members
             .clone()
             .with_store(NodeId(3), StoreId(store))
             .expect("a member")
@@ -73,7 +73,7 @@ pub fn new_member_never_catching_up_is_not_promoted<S: Subject>() {
         );
         assert_eq!(
             cluster.engine(1).membership(),
-            &cluster.founders,
+            &cluster.initial_members,
             "the new member is no longer a learner"
         );
         cluster.run_without(2 * timing().heartbeat, &[new_member]);
@@ -81,7 +81,7 @@ pub fn new_member_never_catching_up_is_not_promoted<S: Subject>() {
             cluster
                 .engine(*id)
                 .membership()
-                .has_same_members(&cluster.founders)
+                .has_same_members(&cluster.initial_members)
         };
         assert!(
             old.iter().all(is_undone),
@@ -140,12 +140,3 @@ pub fn invalid_change_is_refused_with_reason<S: Subject>() {
         assert!(cluster.is_completed(1, change));
     }
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    invalid_change_is_refused_with_reason as what_cannot_be_changed_is_refused_in_its_own_words,
-    leader_removal_completes_after_successor_campaigns as a_leader_is_removed_only_once_another_stands_for_election,
-    member_with_new_disk_has_its_progress_reset as nothing_known_of_a_member_holds_on_another_disk,
-    new_member_never_catching_up_is_not_promoted as a_newcomer_that_never_catches_up_does_not_become_a_voter,
-};

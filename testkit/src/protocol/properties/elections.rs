@@ -56,12 +56,3 @@ pub fn cluster_after_full_restart_elects_without_timeout<S: Subject>() {
     cluster.run(timing().heartbeat * 3);
     assert!(cluster.leader().is_some());
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    cluster_after_full_restart_elects_without_timeout as members_that_all_start_elect_a_leader_at_once,
-    cluster_after_start_elects_within_a_heartbeat as a_cluster_that_starts_elects_a_leader_within_a_heartbeat,
-    leader_with_hung_disk_is_replaced as a_leader_whose_disk_hangs_is_succeeded,
-    restarted_majority_keeps_live_leader as members_that_restart_together_leave_the_leader_in_office,
-};

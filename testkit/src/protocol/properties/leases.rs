@@ -90,12 +90,3 @@ pub fn lease_of_leader_reported_down_delays_election<S: Subject>() {
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
     assert_eq!([cluster.role(2), cluster.role(3)], [Role::Follower; 2]);
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    lease_after_late_response_is_not_extended as a_late_answer_does_not_prolong_a_lease,
-    lease_expires_after_election_timeout_minus_drift as a_lease_ends_an_election_timeout_less_drift_after_its_round_began,
-    lease_of_paused_leader_expires as a_paused_leader_finds_its_lease_ended,
-    lease_read_on_leader_needs_no_message as a_lease_answers_at_once_and_without_a_message,
-};

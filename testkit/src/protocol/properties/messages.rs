@@ -69,7 +69,3 @@ pub fn assert_strict_decoding<M: Message + PartialEq + Debug>(messages: &[M]) {
         }
     }
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{assert_golden_bytes as are_held, assert_strict_decoding as are_told_from_others};

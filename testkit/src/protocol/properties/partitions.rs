@@ -78,10 +78,3 @@ pub fn chain_topology_has_stable_leader<S: Subject>() {
         }
     }
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    chain_topology_has_stable_leader as in_a_chain_somebody_leads_and_leadership_does_not_bounce,
-    star_topology_has_stable_leader as the_hub_comes_to_lead_when_everyone_reaches_only_it,
-};

@@ -93,12 +93,3 @@ pub fn read_on_partitioned_leader_is_refused<S: Subject>() {
     cluster.run_without(timing().election_timeout_max * 2, &[1]);
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    lease_read_without_leases_asks_a_quorum as without_a_lease_a_lease_read_is_a_read,
-    read_on_new_leader_waits_for_first_commit as a_new_leader_answers_reads_once_its_first_entry_is_committed,
-    read_on_partitioned_leader_is_refused as a_leader_that_was_cut_off_answers_nothing,
-    read_waits_for_quorum_contacted_after_it_began as a_read_is_answered_once_a_quorum_has_answered_after_it_began,
-};

@@ -335,7 +335,7 @@ fn count_voter_changes<E: Engine>(cluster: &Cluster<E>) -> usize {
     let committed = entries
         .filter(|entry| entry.kind == EntryKind::Membership)
         .filter_map(|entry| Membership::decode(&entry.body).ok());
-    let mut memberships = vec![cluster.founders.clone()];
+    let mut memberships = vec![cluster.initial_members.clone()];
     memberships.extend(committed);
     memberships.dedup_by(|next, previous| next.voters() == previous.voters());
     memberships.len() - 1
@@ -392,7 +392,3 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -
         "{total:?}"
     );
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::check_all_properties as keep_every_law;

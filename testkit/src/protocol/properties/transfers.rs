@@ -162,16 +162,3 @@ pub fn transfer_without_target_picks_longest_log<S: Subject>() {
     assert_eq!(cluster.leader(), Some(3));
     assert!(cluster.is_completed(1, transfer));
 }
-
-// Aliases that keep the names of published releases valid.
-#[doc(hidden)]
-pub use self::{
-    invalid_transfer_is_refused_with_reason as what_cannot_be_handed_over_is_refused_in_its_own_words,
-    transfer_takes_one_election_and_no_timeout as leadership_moves_in_one_election_and_no_time,
-    transfer_to_dead_target_ends_within_election_timeout as a_transfer_that_fails_ends_within_an_election_timeout,
-    transfer_to_lagging_target_replicates_first as the_successor_is_brought_up_to_date_first,
-    transfer_to_learner_is_refused as leadership_is_not_handed_to_a_learner,
-    transfer_with_lost_request_is_retried as a_request_to_take_over_that_is_lost_is_repeated,
-    transfer_without_target_picks_longest_log as the_best_placed_voter_takes_over_when_none_is_named,
-    transfers_under_load_lose_no_write as a_hundred_transfers_under_load_lose_nothing,
-};

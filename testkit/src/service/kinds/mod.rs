@@ -55,7 +55,7 @@ impl Classifier {
     /// Uses the numbers of the variants, if the schema of the encoding begins with an enum. A
     /// [`Payload`] alone does not tell their names.
     pub(super) fn by_schema<T: Payload>() -> Self {
-        let schema = T::form();
+        let schema = T::schema();
         let count = (0..ONE_BYTE_VARIANTS).find(|variant| !schema.knows(&[*variant]));
         let name = |variant: u8| format!("variant {variant}");
         Self {

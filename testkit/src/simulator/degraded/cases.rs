@@ -130,7 +130,7 @@ impl Case {
         if self.has_large_commands() {
             // The cache holds a large entry, which crosses two links within the request's timeout.
             config.cache_bytes_max = config.cache_bytes_max.max(1 << 20);
-            config.request_deadline = Duration::from_secs(5);
+            config.request_timeout = Duration::from_secs(5);
             config.inflight_frame_bytes_max = config.inflight_frame_bytes_max.min(32 << 10);
         }
         match self.kind {

@@ -136,12 +136,12 @@ impl<E: Engine> Simulation<E> {
         };
         let exports = &limits.refused_exports;
         let first_and_last = exports.first().zip(exports.last());
-        let commit_timeout = config.request_deadline + config.election_timeout_min;
+        let commit_timeout = config.request_timeout + config.election_timeout_min;
         [
             Expectation {
                 kind: ProblemKind::DiskFull,
                 mark: "full disks reported",
-                is_due: member.disk_space() != DiskSpace::Ample,
+                is_due: member.disk_space() != DiskSpace::Enough,
             },
             Expectation {
                 kind: ProblemKind::SnapshotFailed,
@@ -211,7 +211,7 @@ fn status_of<E: Engine>(Running { replica, .. }: &Running<E>) -> Status {
         connections: Vec::new(),
         refused_stores: Vec::new(),
         removed: None,
-        notes: Vec::new(),
+        warnings: Vec::new(),
         stopped: None,
     }
 }

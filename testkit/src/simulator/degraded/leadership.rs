@@ -48,7 +48,7 @@ impl<E: Engine> Simulation<E> {
             let member = &self.members[at];
             let has_backlog = member.running.iter().any(|it| !it.apply.is_empty());
             let unfit_since = &mut episode.leadership.unfit_since;
-            if has_backlog || member.disk_space() != DiskSpace::Ample {
+            if has_backlog || member.disk_space() != DiskSpace::Enough {
                 unfit_since.entry(at).or_insert(now);
             } else {
                 unfit_since.remove(&at);

@@ -87,7 +87,7 @@ fn start(scheduler: Arc<Scheduler>) -> (Arc<HostState>, mpsc::Receiver<Item>) {
     let settings = Settings {
         node: NodeId(1),
         timing: NodeConfig::default().timing(),
-        request_deadline: NodeConfig::default().request_deadline,
+        request_timeout: NodeConfig::default().request_timeout,
         quiesce_after: None,
         frame_bytes_max: usize::MAX,
         cache_bytes_max: 0,

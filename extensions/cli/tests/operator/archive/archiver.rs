@@ -276,7 +276,7 @@ async fn group_of_host_is_archived_and_still_quiesces() {
     archiver.reach(Index(1)).await;
     let last = write(&node).await;
     archiver.reach(last.0).await;
-    eventually("quiescence", async || host.status().resting == 1).await;
+    eventually("quiescence", async || host.status().quiescent == 1).await;
     assert_restores(&directory, &[last]).await;
 }
 

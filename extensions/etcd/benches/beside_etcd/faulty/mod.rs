@@ -59,7 +59,7 @@ fn policies(kind: Kind) -> [Policy; 2] {
     };
     if kind == Kind::Library {
         [
-            policy("default", ClientConfig::default().attempt_max, true),
+            policy("default", ClientConfig::default().attempt_timeout, true),
             policy("attempts of 1 s", SHORT_TIMEOUT, true),
         ]
     } else {

@@ -47,8 +47,8 @@ async fn body_beyond_limit_is_refused_however_it_is_sent() {
 #[tokio::test]
 async fn stalled_body_and_idle_connection_time_out() {
     let mut setup = Setup::default();
-    setup.limits.frame_max = Duration::from_millis(100);
-    setup.limits.idle_max = Duration::from_millis(500);
+    setup.limits.io_timeout = Duration::from_millis(100);
+    setup.limits.idle_timeout = Duration::from_millis(500);
     let member = setup.start().await;
     let whole = request("POST /v1/commands", "", r#"{"Add":1}"#);
     let reply = exchange(member.connect().await, &whole[..whole.len() - 1]).await;
@@ -146,7 +146,7 @@ async fn client_that_does_not_read_loses_its_connection() {
         ..Setup::default()
     };
     setup.limits.connections_max = 1;
-    setup.limits.frame_max = Duration::from_millis(200);
+    setup.limits.io_timeout = Duration::from_millis(200);
     let member = setup.start().await;
     let _unread = member.send_without_reading("GET /text", "").await;
     // The user timeout of TCP would free the slot after 60 s.

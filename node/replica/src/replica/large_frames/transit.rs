@@ -59,7 +59,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             cx,
             ..
         } = self;
-        let is_heard = |peer| engine.hears(peer) != Some(false);
+        let is_heard = |peer| engine.is_reachable(peer) != Some(false);
         let sending = cx.large_paths.last_large_entry(is_heard);
         let sending_to = |cx: &Context, peer| cx.large_paths.last_large_entry(|to| to == peer);
         let me = cx.identity.node;

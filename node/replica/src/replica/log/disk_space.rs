@@ -19,12 +19,12 @@ pub(crate) struct DiskSpaceMonitor {
 impl DiskSpaceMonitor {
     pub(crate) const fn new() -> Self {
         Self {
-            disk_space: DiskSpace::Ample,
+            disk_space: DiskSpace::Enough,
         }
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.disk_space != DiskSpace::Ample
+        self.disk_space != DiskSpace::Enough
     }
 
     /// Returns whether the log can accept these entries from another member.
@@ -34,7 +34,7 @@ impl DiskSpaceMonitor {
         }
         let has_commands =
             |entry: &Entry| matches!(entry.kind, EntryKind::Commands | EntryKind::Sessions);
-        self.disk_space != DiskSpace::Spent || !entries.iter().any(has_commands)
+        self.disk_space != DiskSpace::Exhausted || !entries.iter().any(has_commands)
     }
 
     /// Records the log's free space, and warns the operator about a change. Returns whether the
@@ -44,7 +44,7 @@ impl DiskSpaceMonitor {
             return false; // the common case
         }
         if let Some(warning) =
-            disk_space.note_of_change(std::mem::replace(&mut self.disk_space, disk_space))
+            disk_space.warning_of_change(std::mem::replace(&mut self.disk_space, disk_space))
         {
             cx.warn(warning.to_owned());
         }
@@ -61,10 +61,10 @@ mod tests {
     fn each_change_of_free_space_warns_once() {
         let mut cx = context(1);
         let mut space = DiskSpaceMonitor::new();
-        for disk_space in [DiskSpace::Scarce, DiskSpace::Ample] {
+        for disk_space in [DiskSpace::Low, DiskSpace::Enough] {
             assert!(space.set_disk_space(disk_space, &mut cx));
             assert!(!space.set_disk_space(disk_space, &mut cx));
-            assert_eq!(space.is_full(), disk_space == DiskSpace::Scarce);
+            assert_eq!(space.is_full(), disk_space == DiskSpace::Low);
         }
         assert_eq!(cx.warnings.texts().len(), 2, "{:?}", cx.warnings.texts());
     }

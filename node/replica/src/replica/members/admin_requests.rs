@@ -205,8 +205,8 @@ impl AdminRequests {
             "more admin requests wait than a node may have"
         );
         let timeout = match request {
-            AdminRequest::Transfer { .. } => cx.config.request_deadline,
-            _ => cx.config.change_deadline,
+            AdminRequest::Transfer { .. } => cx.config.request_timeout,
+            _ => cx.config.membership_timeout,
         };
         let pending = PendingRequest {
             ticket,
@@ -215,7 +215,7 @@ impl AdminRequests {
             forwarded_to: None,
             orphaned: false,
             resend_at: Time::MAX,
-            leader_deadline: cx.now + cx.config.request_deadline,
+            leader_deadline: cx.now + cx.config.request_timeout,
             outcome_deadline: cx.now + timeout,
             outcome_deadline_max: cx.now + timeout,
         };
@@ -251,7 +251,7 @@ impl AdminRequests {
     /// Fails the requests whose deadline for a leader or for an outcome has passed.
     fn fail_timed_out(&mut self, removed: Option<Index>, cx: &mut Context) {
         let no_leader = Error::NoLeader {
-            waited: cx.config.request_deadline,
+            waited: cx.config.request_timeout,
             removed,
         };
         let is_cut_off = cx.now >= self.leaderless_deadline;
@@ -303,7 +303,7 @@ impl AdminRequests {
         let engine_status = cx.engine_status;
         // A candidate may know the last leader, but has no contact with it.
         let has_leader = cx.has_leader() && engine_status.role != Role::Candidate;
-        let give_up_at = cx.now + cx.config.request_deadline;
+        let give_up_at = cx.now + cx.config.request_timeout;
         self.leaderless_deadline = if has_leader {
             Time::MAX
         } else {
@@ -489,7 +489,7 @@ mod tests {
             requests.next_deadline(),
             cx.now + cx.config.election_timeout_max
         );
-        cx.now = cx.now + cx.config.request_deadline;
+        cx.now = cx.now + cx.config.request_timeout;
         requests.advance(&Membership::default(), None, &mut cx);
         let unknown = Err(Error::OutcomeUnknown { reason: CUT_OFF });
         assert_eq!(cx.actions, [Action::AnswerAdmin(7, unknown)]);

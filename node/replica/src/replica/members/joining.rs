@@ -188,7 +188,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.store_origin();
         self.report_own_store();
         if self.cx.is_hosted {
-            self.engine.hasten_election(self.cx.now, false);
+            self.engine.campaign_early(self.cx.now, false);
         }
         let node = log_field(self.cx.identity.node);
         let cluster_id = self.cluster_id().map(tracing::field::display);

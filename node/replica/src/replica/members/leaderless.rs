@@ -48,7 +48,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         let voters = self.engine.membership().voters().iter();
-        let heard = voters.filter(|voter| self.engine.hears(**voter) == Some(true));
+        let heard = voters.filter(|voter| self.engine.is_reachable(**voter) == Some(true));
         let is_cut_off = !self.hears_quorum();
         let addresses = &self.members.peers.discovery;
         let hears_unreachable_voter = addresses.has_addresses()

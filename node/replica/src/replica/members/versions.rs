@@ -409,7 +409,7 @@ impl Versions {
             self.waited = None;
             self.changes += 1;
         }
-        self.track_agreement_wait(cx.now, cx.config.request_deadline);
+        self.track_agreement_wait(cx.now, cx.config.request_timeout);
         if has_no_peers {
             return None;
         }
@@ -449,7 +449,7 @@ impl Versions {
         if self.agreed.covers(lowest) {
             return None;
         }
-        self.agreeing_until = cx.now + cx.config.request_deadline;
+        self.agreeing_until = cx.now + cx.config.request_timeout;
         Some(self.agreed.highest(lowest))
     }
 }

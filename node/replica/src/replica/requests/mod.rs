@@ -72,7 +72,7 @@ impl GenerationLimit {
 impl<P, R> Requests<P, R> {
     pub(crate) fn new(identity: &Identity, config: &NodeConfig) -> Self {
         let timing = config.timing();
-        let deadline = config.request_deadline;
+        let deadline = config.request_timeout;
         Self {
             proposals: Proposals::new(identity.clone(), deadline, config.entry_bytes_max),
             reads: Reads::new(

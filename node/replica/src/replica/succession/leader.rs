@@ -63,7 +63,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.progress(&mut peers);
         peers.retain(|peer| {
             self.engine.membership().is_voter(peer.peer)
-                && self.engine.hears(peer.peer) != Some(false)
+                && self.engine.is_reachable(peer.peer) != Some(false)
         });
         let successors = peers.iter().map(|peer| {
             // `needs_snapshot` does not count: in Multi-Paxos it holds for healthy voters too, from

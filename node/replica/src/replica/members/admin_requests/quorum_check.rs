@@ -221,7 +221,7 @@ impl QuorumCheck {
         let mut silent_learners = Vec::new();
         for &voter in voters {
             let has_responded = !outstanding.contains(&voter);
-            match engine.hears(voter) {
+            match engine.is_reachable(voter) {
                 _ if !current.is_voter(voter) => {
                     if !has_responded {
                         silent_learners.push(voter);

@@ -50,7 +50,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             machine,
             ..versions.agreed
         };
-        versions.withdraw_at = now + self.cx.config.request_deadline;
+        versions.withdraw_at = now + self.cx.config.request_timeout;
         let body = version.agreement(Origin::proposed_id(&self.cx.identity));
         self.requests
             .proposals

@@ -119,13 +119,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && !proposals.has_internal(InternalProposal::Agreement)
         {
             versions.key_repeats.propose_at = now + cx.config.election_timeout_max;
-            versions.withdraw_at = now + cx.config.request_deadline;
+            versions.withdraw_at = now + cx.config.request_timeout;
             let version = versions.agreed.highest(ClusterVersion::WITH_KEYS);
             let body = version.agreement(Origin::proposed_id(&cx.identity));
             proposals.push_internal(now, InternalProposal::Agreement, body);
         }
         KeyAgreement::Pending(Error::NoLeader {
-            waited: cx.config.request_deadline,
+            waited: cx.config.request_timeout,
             removed: None,
         })
     }

@@ -1,4 +1,4 @@
-//! [`Handover`]: the leader's side of a leadership transfer (Ongaro's thesis, section 3.10).
+//! [`LeadershipTransfer`]: the leader's side of a leadership transfer (Ongaro's thesis, section 3.10).
 //!
 //! Each engine decides which member may become leader, when the target's log is up to date, and
 //! which message makes the target campaign. This module has the shared rules: how long the leader
@@ -11,7 +11,7 @@ use crate::{Effects, Generation, NodeId, Refusal, Time, Timing, TransferRequest,
 /// The state of a leadership transfer on the old leader, with the request that waits for the
 /// outcome (Ongaro's thesis, section 3.10).
 #[derive(Clone, Hash, Default, Debug)]
-pub struct Handover {
+pub struct LeadershipTransfer {
     transfer: Option<Transfer>,
     /// The start time of this leader's latest transfer. The target may be elected at any time from
     /// then on.
@@ -32,7 +32,7 @@ struct Transfer {
     is_campaign_requested: bool,
 }
 
-impl Handover {
+impl LeadershipTransfer {
     /// Handles a transfer request on the leader of `generation`. `target` is the transfer target,
     /// or the reason to reject the request. Completes the request immediately if the target is the
     /// leader itself.
@@ -194,18 +194,18 @@ mod tests {
     const TARGET: NodeId = NodeId(2);
 
     /// Returns a requested transfer to `TARGET` that began at [`Time::ZERO`].
-    fn requested() -> Handover {
+    fn requested() -> LeadershipTransfer {
         let request = ProposalId {
             node: NodeId(9),
             incarnation: Incarnation(9),
             sequence: 9,
         };
-        let mut handover = Handover::default();
+        let mut transfer = LeadershipTransfer::default();
         let mut effects = Effects::<()>::new();
         let request = TransferRequest::new(request, Some(TARGET));
         let generation = Generation::new(3, THIS);
         let timing = Timing::default();
-        handover.on_request(
+        transfer.on_request(
             request,
             generation,
             Ok(TARGET),
@@ -217,7 +217,7 @@ mod tests {
             1,
             "the request is accepted, but not complete"
         );
-        handover
+        transfer
     }
 
     fn outcomes(act: impl FnOnce(&mut Effects<()>)) -> Vec<Outcome> {
@@ -232,12 +232,12 @@ mod tests {
 
     #[test]
     fn target_is_asked_when_ready_and_again_after_heartbeat() {
-        let mut handover = requested();
-        assert_eq!(handover.ask(|_| false), None);
-        assert_eq!(handover.ask(|target| target == TARGET), Some(TARGET));
-        assert_eq!(handover.ask(|_| true), None);
-        handover.ask_again();
-        assert_eq!(handover.ask(|_| true), Some(TARGET));
+        let mut transfer = requested();
+        assert_eq!(transfer.ask(|_| false), None);
+        assert_eq!(transfer.ask(|target| target == TARGET), Some(TARGET));
+        assert_eq!(transfer.ask(|_| true), None);
+        transfer.ask_again();
+        assert_eq!(transfer.ask(|_| true), Some(TARGET));
     }
 
     #[test]
@@ -246,17 +246,17 @@ mod tests {
             (requested().deadline(), true, TransferRequest::NOT_TAKEN),
             (Time::ZERO, false, TransferRequest::LOST_VOTE),
         ] {
-            let mut handover = requested();
+            let mut transfer = requested();
             assert_eq!(
-                outcomes(|effects| assert!(!handover.has_failed(Time::ZERO, |_| true, effects))),
+                outcomes(|effects| assert!(!transfer.has_failed(Time::ZERO, |_| true, effects))),
                 []
             );
             let reported =
-                outcomes(|effects| assert!(handover.has_failed(now, |_| votes, effects)));
+                outcomes(|effects| assert!(transfer.has_failed(now, |_| votes, effects)));
             assert_eq!(reported, [Outcome::Refused(reason)]);
-            assert!(!handover.is_in_progress() && handover.deadline() == Time::MAX);
+            assert!(!transfer.is_in_progress() && transfer.deadline() == Time::MAX);
             assert_eq!(
-                handover.began(),
+                transfer.began(),
                 Some(Time::ZERO),
                 "the target may still be elected"
             );
@@ -265,20 +265,20 @@ mod tests {
 
     #[test]
     fn removed_leader_transfers_or_steps_down() {
-        let mut handover = Handover::default();
+        let mut transfer = LeadershipTransfer::default();
         let timing = Timing::default();
-        assert!(handover.retire(None, Time::ZERO, &timing));
-        assert!(!handover.retire(Some(TARGET), Time::ZERO, &timing));
-        assert_eq!(handover.ask(|_| true), Some(TARGET));
+        assert!(transfer.retire(None, Time::ZERO, &timing));
+        assert!(!transfer.retire(Some(TARGET), Time::ZERO, &timing));
+        assert_eq!(transfer.ask(|_| true), Some(TARGET));
         assert!(
-            !handover.retire(None, Time::ZERO, &timing),
+            !transfer.retire(None, Time::ZERO, &timing),
             "the leader waits for the target"
         );
     }
 
     #[test]
     fn check_idle_during_transfer_or_change_rejects() {
-        let idle = Handover::default();
+        let idle = LeadershipTransfer::default();
         let busy = requested();
         assert_eq!(idle.check_idle(false, false), Ok(()));
         assert_eq!(idle.check_idle(false, true), Err(TransferRequest::SETTLING));
@@ -291,21 +291,21 @@ mod tests {
 
     #[test]
     fn request_completes_once_next_leader_is_known() {
-        let mut handover = requested();
+        let mut transfer = requested();
         assert_eq!(
-            outcomes(|effects| handover.on_leader(THIS, THIS, effects)),
+            outcomes(|effects| transfer.on_leader(THIS, THIS, effects)),
             [],
             "the transfer is in progress"
         );
-        handover.stop_leading();
-        handover.stop_leading(); // after a failed campaign in between
-        assert_eq!(handover.began(), None);
+        transfer.stop_leading();
+        transfer.stop_leading(); // after a failed campaign in between
+        assert_eq!(transfer.began(), None);
         assert_eq!(
-            outcomes(|effects| handover.on_leader(THIS, TARGET, effects)),
+            outcomes(|effects| transfer.on_leader(THIS, TARGET, effects)),
             [Outcome::Completed]
         );
         assert_eq!(
-            outcomes(|effects| handover.on_leader(THIS, TARGET, effects)),
+            outcomes(|effects| transfer.on_leader(THIS, TARGET, effects)),
             []
         );
     }

@@ -32,7 +32,7 @@ macro_rules! mutation_module {
     () => {
         mod mutation {
             #[cfg(not(test))]
-            pub(crate) use $crate::mutation::mutated;
+            pub(crate) use $crate::internal::mutation::mutated;
 
             #[cfg(test)]
             thread_local!(pub(crate) static ON: std::cell::Cell<Option<&'static str>> = Default::default());

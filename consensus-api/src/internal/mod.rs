@@ -1,9 +1,11 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
+pub mod mutation;
+
 pub use crate::dedup::recent_requests::{RecentRequests, RequestState};
 pub use crate::dedup::table::DedupTable;
 pub use crate::encoding::payload_schema::{PayloadSchema, Reads};
-pub use crate::encoding::serde_snapshot::{StateFormat, WithoutDefault};
+pub use crate::encoding::serde_snapshot::{OldState, StateFormat, WithoutDefault};
 pub use crate::engine::field_encoding::{
     Encoding, Flag, List, Map, Optional, Padded, Plain, Rest, Text, Unused, WithLength, ZeroIsNone,
     Zeros,
@@ -13,7 +15,6 @@ pub use crate::engine_support::heartbeat_timer::HeartbeatTimer;
 pub use crate::explanation::{Explain, Explanation};
 pub use crate::health::DirectoryUsage;
 pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};
-pub use crate::mutation;
 pub use crate::options::{Amount, OptionField, check_amount};
 pub use crate::poison::{ignore_poison, lock};
 pub use crate::primitives::decimal::Decimal;
