@@ -41,7 +41,7 @@
 //! For tests, `SharedMemoryLog` and `LocalNetwork` need neither files nor sockets.
 
 #[doc(inline)]
-pub use consensus_api::GroupId;
+pub use consensus_api::{GroupId, GroupProblem};
 #[doc(inline)]
 pub use node::{GroupBuilder, Host, HostBuilder, HostChannel, HostStatus};
 #[cfg(feature = "file")]

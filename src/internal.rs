@@ -4,8 +4,8 @@
 pub use client::EntryReader;
 pub use consensus_api::internal::{program_name, set_program_name};
 pub use node::internal::{
-    CommandFinder, ForcibleRefusal, INTERNAL_COMMAND, LoggedCommand, ServiceSignature, approximate,
-    byte_size, caught,
+    CommandFinder, INTERNAL_COMMAND, LoggedCommand, ServiceSignature, approximate, byte_size,
+    caught,
 };
 
 pub use crate::by_feature::{Features, SelectEngine};

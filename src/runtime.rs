@@ -6,7 +6,7 @@
 //! a build without an engine.
 
 #[doc(inline)]
-pub use consensus_api::{ClusterId, ClusterName, Role, StoreId};
+pub use consensus_api::{ClusterId, ClusterName, Incompatibility, Role, StopCause, StoreId};
 #[doc(inline)]
 pub use node::{
     Choice as EngineChoice, ClusterVersion, IdempotencyKey, KeyedError, KeyedResponse, LeaderMove,

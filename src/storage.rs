@@ -2,10 +2,10 @@
 
 #[doc(inline)]
 pub use consensus_api::{
-    Batch, Commands, DiskSpace, Entry, GroupStorage, HARD_STATE_BYTES_MAX, Identity,
-    IncomingSnapshot, LogReader, LogRemoval, LogStorage, LogSummary, NoSnapshots, Op, RecordError,
-    Recovered, RecoveredGroups, Repair, Run, SNAPSHOT_CHUNK_BYTES_MAX, SessionOp, Simple,
-    SimpleLog, SimpleReader, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
+    Batch, Commands, CorruptionRemedy, DiskSpace, Entry, GroupStorage, HARD_STATE_BYTES_MAX,
+    Identity, IncomingSnapshot, LogReader, LogRemoval, LogStorage, LogSummary, NoSnapshots, Op,
+    RecordError, Recovered, RecoveredGroups, Repair, Run, SNAPSHOT_CHUNK_BYTES_MAX, SessionOp,
+    Simple, SimpleLog, SimpleReader, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
     StopRecord, StorageError, WriteSeq, record,
 };
 #[cfg(feature = "file")]

@@ -103,7 +103,6 @@ mod explanation;
 pub mod health;
 #[doc(hidden)]
 pub mod internal;
-mod legacy;
 mod log;
 mod membership;
 // Public only because its path is released. Import it from `internal`.
@@ -142,7 +141,9 @@ pub use engine_support::read_queue::{ReadQueue, ReadRound};
 pub use engine_support::tracked_log::TrackedLog;
 pub use engine_support::transfer_request::TransferRequest;
 pub use engine_support::window::{InFlight, Window};
-pub use error::{Error, StartError, StorageError};
+pub use error::{
+    CorruptionRemedy, Error, GroupProblem, Incompatibility, StartError, StopCause, StorageError,
+};
 pub use log::batch::{Batch, HARD_STATE_BYTES_MAX, Op, SnapshotMark, WriteSeq};
 pub use log::change_position::{ChangeCursor, ChangePosition, ParsePositionError};
 pub use log::entry::{Commands, Entry, EntryKind, ProposalId};

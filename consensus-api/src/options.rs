@@ -2,14 +2,11 @@
 //! and the valid range of each option, and [`OptionError`].
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::poison::lock;
 use crate::{Error, StartError, TransportError};
 
 /// The error for an option that is out of range or conflicts with another option. Nothing was
@@ -39,7 +36,7 @@ impl From<OptionError> for StartError {
     fn from(OptionError { option, problem }: OptionError) -> Self {
         Self::Options {
             field: option,
-            problem: intern(problem),
+            problem: problem.into(),
         }
     }
 }
@@ -56,25 +53,6 @@ impl From<OptionError> for Error {
             reason: error.to_string(),
         }
     }
-}
-
-/// The maximum number of distinct messages that [`intern`] leaks.
-const INTERNED_MAX: usize = 1000;
-
-/// Converts `problem` to the `&'static str` that [`StartError::Options`] requires. Each distinct
-/// message is leaked only once.
-fn intern(problem: String) -> &'static str {
-    static INTERNED: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
-    let mut interned = lock(&INTERNED);
-    if let Some(problem) = interned.get(problem.as_str()) {
-        return problem;
-    }
-    if interned.len() >= INTERNED_MAX {
-        return "is outside of its range; its documentation says what it may be";
-    }
-    let problem: &'static str = Box::leak(problem.into_boxed_str());
-    interned.insert(problem);
-    problem
 }
 
 /// An option value that can be range-checked: a count, a size in bytes, or a duration in

@@ -50,6 +50,7 @@ pub(crate) fn follower() -> Status {
         refused_stores: Vec::new(),
         removed: None,
         warnings: Vec::new(),
+        snapshot_failure: None,
         stopped: None,
     }
 }

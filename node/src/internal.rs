@@ -1,9 +1,8 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use replica::internal::{
-    Activity, ArchiveReport, CauseWithRemedy, ClusterContinuation, ForcibleRefusal,
-    Incompatibility, UNIQUE_SESSION, WritePipeline, approximate, byte_size, caught,
-    outline_of_engine, sentence,
+    Activity, AdminRefusal, ArchiveReport, ClusterContinuation, SNAPSHOT_FAILED, UNIQUE_SESSION,
+    WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
 };
 
 pub use crate::archive::entry_file::EntryFile;
@@ -21,7 +20,6 @@ pub use crate::history::{
     BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
     LoggedCommand, Loss, ParseUntilError, Until, entries_until,
 };
-pub use crate::host::group_transport::RegistrationError;
 pub use crate::metrics::exposition::{Exposition, Family};
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample};

@@ -71,7 +71,6 @@ mod history;
 mod host;
 #[doc(hidden)]
 pub mod internal;
-mod legacy;
 mod local_network;
 pub mod low_level;
 mod memory_log;

@@ -9,7 +9,3 @@ pub use replica::{
     Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame,
     Outputs, PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
 };
-
-// For the simulator of released versions of `quorate-testkit`.
-#[doc(hidden)]
-pub use replica::internal::NEEDS_DISK_STATE;

@@ -376,6 +376,6 @@ const fn check(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(),
 fn random_u64() -> Result<u64, StartError> {
     getrandom::u64().map_err(|_| StartError::Options {
         field: "seed",
-        problem: "cannot be drawn, because the system has no source of randomness",
+        problem: "cannot be drawn, because the system has no source of randomness".into(),
     })
 }

@@ -8,7 +8,7 @@ use consensus_api::internal::program_name;
 use consensus_api::{Index, Membership, NodeId, StartError};
 use node::EngineKind;
 use node::internal::{ClusterContinuation, Conversion, unused_conversion};
-use storage_file::internal::{DirectoryOfHost, LogReplacement};
+use storage_file::internal::LogReplacement;
 use storage_file::{FileLog, StoppedLog};
 
 use crate::offline::destination::names_in;
@@ -175,8 +175,7 @@ async fn open_copy(copy: &Path, own: &Survivor) -> Result<Survivor, OfflineError
 
 async fn open(directory: &Path) -> Result<Survivor, OfflineError> {
     Survivor::open(directory).await.map_err(|error| match &error {
-        OfflineError::Log(StartError::Storage(cause))
-            if DirectoryOfHost::from_error(cause).is_some() =>
+        OfflineError::Log(StartError::Storage(consensus_api::StorageError::DirectoryOfHost { .. })) =>
         {
             let problem = "belongs to a host with several groups, whose engine cannot be changed in place; restore a backup on the new engine, for partitions with the command `partitions restore`";
             OfflineError::directory(directory, problem)

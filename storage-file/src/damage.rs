@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use consensus_api::health::{Condition, ProblemKind};
 use consensus_api::internal::lock;
-use consensus_api::internal::{Corruption, program_name};
+use consensus_api::internal::program_name;
 use consensus_api::{GroupId, Index, Repair, StorageError};
 use rustix::io::Errno;
 
@@ -48,15 +48,13 @@ impl Fault {
                 file,
                 offset,
                 problem,
-            } => {
                 // A running node has other remedies than a node that starts.
-                let problem = Corruption::from_text(problem).fault.to_owned();
-                Some(Self {
-                    file: file.clone(),
-                    offset: *offset,
-                    problem,
-                })
-            }
+                remedy: _,
+            } => Some(Self {
+                file: file.clone(),
+                offset: *offset,
+                problem: problem.clone(),
+            }),
             StorageError::Io { path, source, .. } => {
                 let problem = match (source.kind(), Errno::from_io_error(source)) {
                     (ErrorKind::NotFound, _) => "the file is missing".to_owned(),

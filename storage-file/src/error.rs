@@ -4,7 +4,8 @@
 
 use std::path::PathBuf;
 
-use consensus_api::internal::{Corruption, CorruptionRemedy, Explain};
+use consensus_api::CorruptionRemedy;
+use consensus_api::internal::Explain;
 use consensus_api::{StorageError, StoreId};
 
 /// The error for a group that a log does not hold.
@@ -62,7 +63,7 @@ impl DamagedLog {
 
     /// Returns the place and the fault without a remedy, for a message that reports a repair.
     pub(crate) fn description(&self) -> String {
-        self.error_with(self.fault.clone()).explain().cause
+        self.error_with(self.fault.clone(), None).explain().cause
     }
 
     /// Returns the error with which a node refuses the log.
@@ -74,13 +75,7 @@ impl DamagedLog {
         };
         let fault = format!("{}{assurance}", self.fault);
         let remedy = Some(CorruptionRemedy::Quarantine { store: self.store });
-        self.error_with(
-            Corruption {
-                fault: &fault,
-                remedy,
-            }
-            .to_text(),
-        )
+        self.error_with(fault, remedy)
     }
 
     /// Returns the error of a log that no truncation makes intact. `obstacle` is the damage that
@@ -90,18 +85,20 @@ impl DamagedLog {
             Some(obstacle) => format!("afterwards {}", obstacle.description()),
             None => "no intact log precedes the damage".to_owned(),
         };
-        self.error_with(format!(
+        let problem = format!(
             "{}. The log cannot be truncated, because {reason}. Nothing was changed; use the directory \
              of another member, or restore a backup",
             self.fault
-        ))
+        );
+        self.error_with(problem, None)
     }
 
-    fn error_with(&self, problem: String) -> StorageError {
+    fn error_with(&self, problem: String, remedy: Option<CorruptionRemedy>) -> StorageError {
         StorageError::Corrupt {
             file: self.file.clone(),
             offset: self.offset,
             problem,
+            remedy,
         }
     }
 }

@@ -366,7 +366,7 @@ fn recover_read_only(
     }
     let owner = identity::owner(directory)?;
     let copied = match copy_guard::check(directory, owner.store, false) {
-        Err(error @ StorageError::Foreign { .. }) => Some(error),
+        Err(error @ StorageError::Moved { .. }) => Some(error),
         checked => checked.map(|()| None)?,
     };
     let recovery = recovery::recover(directory, owner.store, recovery::threads(), None, progress)?;
@@ -409,6 +409,7 @@ fn walk_batches(
             file: segment.path.clone(),
             offset,
             problem,
+            remedy: None,
         };
         let ops = ops.into_iter().collect::<Result<Vec<_>, _>>();
         match read.and_then(|()| ops.map_err(|problem| ScanError::Failed(damaged(problem)))) {

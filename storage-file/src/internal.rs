@@ -1,7 +1,6 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use crate::format::stop_file::{recover_command, shell_word};
-pub use crate::legacy::DirectoryOfHost;
 pub use crate::replacement::LogReplacement;
 #[cfg(feature = "tool")]
 pub use crate::tool::repair::locate as locate_own_log;

@@ -190,7 +190,6 @@ pub mod inspect;
 #[doc(hidden)]
 pub mod internal;
 mod io_thread;
-mod legacy;
 mod log;
 mod owner;
 mod reader;

@@ -19,7 +19,6 @@ use crate::format::identity::{self, Owner};
 use crate::format::operation::LogId;
 use crate::format::segment;
 use crate::format::stop_file::{SUBDIRECTORY, StopFile};
-use crate::legacy::DirectoryOfHost;
 use crate::log::FileLog;
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};
@@ -82,7 +81,7 @@ impl StoppedLog {
         }
         let owner = identity::owner(&*directory)?;
         let is_copy = match copy_guard::check(&*directory, owner.store, false) {
-            Err(StorageError::Foreign { .. }) => true,
+            Err(StorageError::Moved { .. }) => true,
             checked => checked.map(|()| false)?,
         };
         Ok(Self {
@@ -163,10 +162,9 @@ impl LogStorage for StoppedLog {
         let found = recovery::recover(directory, store, recovery::threads(), None, &mut |_| ());
         let found = found.map_err(|error| error.in_store(Some(store)))?;
         if found.logs.is_shared() && self.group.is_none() {
-            return Err(DirectoryOfHost {
+            return Err(StorageError::DirectoryOfHost {
                 path: directory.path().to_owned(),
-            }
-            .into_error());
+            });
         }
         let group = self.group.unwrap_or(GroupId::ZERO);
         let selected = found.logs.iter().find(|(id, _)| id.group == group);

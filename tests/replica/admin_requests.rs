@@ -101,7 +101,7 @@ pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     pair.members[FOLLOWER].applied(committed);
     pair.connect(&[]);
     pair.advance(Duration::from_secs(10));
-    let [(1, Err(error @ Error::OutcomeUnknown { reason }))] = &pair.administered[..] else {
+    let [(1, Err(error @ Error::OutcomeUnknown { reason, .. }))] = &pair.administered[..] else {
         panic!("{:?}", pair.administered);
     };
     assert!(
@@ -130,7 +130,7 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
         }
         trio.ask(remaining, remove(other));
         trio.advance(Duration::from_secs(10));
-        let Some(Err(Error::Refused { reason })) = trio.last_administered() else {
+        let Some(Err(Error::WouldLoseQuorum { problem: reason })) = trio.last_administered() else {
             panic!("{}: {:?}", E::NAME, trio.last_administered());
         };
         assert!(
@@ -188,10 +188,12 @@ pub(crate) fn removal_just_after_a_follower_failed_is_refused<E: Engine>() {
         trio.connect(&[leader, healthy]);
         trio.ask(if asks_leader { leader } else { healthy }, remove(healthy));
         trio.advance(RETRY_TIME);
+        let Some(Err(Error::WouldLoseQuorum { problem })) = trio.last_administered() else {
+            panic!("{}: {:?}", E::NAME, trio.last_administered());
+        };
         assert!(
-            refusal(&trio).contains(&format!("node {failed} does not answer")),
-            "{}",
-            refusal(&trio)
+            problem.contains(&format!("node {failed} does not answer")),
+            "{problem}"
         );
         trio.decide(leader, 2);
         trio.execute(leader, remove(failed));

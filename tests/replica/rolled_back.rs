@@ -30,7 +30,7 @@ fn assert_detected<E: Engine>(trio: &Trio<E>, node: u64, witness: u64) {
         format!("node {witness} has seen it"),
         format!("remove node {node}, empty its data directory"),
     ] {
-        assert!(cause.contains(&words), "{}: {cause}", E::NAME);
+        assert!(cause.to_string().contains(&words), "{}: {cause}", E::NAME);
     }
     assert_eq!(trio.replica(witness).stopped(), None);
 }

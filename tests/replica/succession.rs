@@ -262,6 +262,7 @@ fn reports_unavailable_snapshot<E: Engine>(trio: &mut Trio<E>, id: u64) -> bool 
         refused_stores: Vec::new(),
         removed: None,
         warnings: Vec::new(),
+        snapshot_failure: None,
         stopped: None,
     };
     let report = replica.health_report(now, LogTime::ZERO, &status, Findings::default());

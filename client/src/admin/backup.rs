@@ -136,12 +136,8 @@ impl AdminClient {
         };
         match response {
             Ok(Frame::Reply(response)) => response.map(drop),
-            Err(TIMED_OUT) if may_be_complete => Err(Error::OutcomeUnknown {
-                reason: RESTORE_TIMED_OUT,
-            }),
-            _ if may_be_complete => Err(Error::OutcomeUnknown {
-                reason: RESTORE_UNKNOWN,
-            }),
+            Err(TIMED_OUT) if may_be_complete => Err(Error::outcome_unknown(RESTORE_TIMED_OUT)),
+            _ if may_be_complete => Err(Error::outcome_unknown(RESTORE_UNKNOWN)),
             Err(TIMED_OUT) => refused(format!(
                 "{address} {TIMED_OUT}, and lacks a part of the backup: it hangs; restart it for a restore"
             )),

@@ -364,11 +364,7 @@ async fn attempt(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
     if !call.is_read_only() {
         return send_call(remote, call).await;
     }
-    let unknown = |_| {
-        Err(Error::OutcomeUnknown {
-            reason: NO_RESPONSE,
-        })
-    };
+    let unknown = |_| Err(Error::outcome_unknown(NO_RESPONSE));
     timeout(READ_TIMEOUT, send_call(remote, call))
         .await
         .unwrap_or_else(unknown)
@@ -380,6 +376,8 @@ const fn is_out_of_service(error: &Error) -> bool {
     matches!(
         error,
         Error::Stopped { .. }
+            | Error::Unreachable { .. }
+            | Error::HandshakeFailed { .. }
             | Error::NoLeader {
                 removed: Some(_),
                 ..
@@ -432,7 +430,5 @@ fn invalid(error: WireError) -> Error {
         "a member's response to an admin call is invalid: {}",
         error.0
     );
-    Error::OutcomeUnknown {
-        reason: INVALID_RESPONSE,
-    }
+    Error::outcome_unknown(INVALID_RESPONSE)
 }

@@ -102,14 +102,17 @@ impl Attempts {
     /// and not a single attempt.
     pub(crate) fn timeout_error(&self) -> Error {
         match self.retry.failures.error() {
-            Some(Error::OutcomeUnknown { .. }) => Error::OutcomeUnknown {
-                reason: NO_RESPONSE,
-            },
+            Some(Error::OutcomeUnknown { .. }) => Error::outcome_unknown(NO_RESPONSE),
             Some(Error::NoLeader { removed, .. }) => Error::NoLeader {
                 waited: self.elapsed(),
                 removed,
             },
-            Some(error @ Error::Stopped { .. }) => error,
+            Some(
+                error @ (Error::Stopped { .. }
+                | Error::Unreachable { .. }
+                | Error::HandshakeFailed { .. }
+                | Error::IndexNotReached { .. }),
+            ) => error,
             _ => self.no_leader(),
         }
     }
@@ -212,7 +215,7 @@ mod tests {
             matches!(outcome, Error::NoLeader { removed: None, .. }),
             "a member was reached: {outcome:?}"
         );
-        let outcome = final_error(&[unavailable(), Error::OutcomeUnknown { reason: "" }]).await;
+        let outcome = final_error(&[unavailable(), Error::outcome_unknown("")]).await;
         assert!(outcome.may_have_happened(), "{outcome:?}");
     }
 
@@ -238,7 +241,7 @@ mod tests {
         );
         let mut attempts = Attempts::new(&ClientConfig::default(), 0, 3);
         attempts
-            .record_failure(Error::OutcomeUnknown { reason: "" })
+            .record_failure(Error::outcome_unknown(""))
             .await
             .unwrap();
         assert_eq!(attempts.record_failure(refused).await, Ok(()));

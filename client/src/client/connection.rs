@@ -89,9 +89,7 @@ impl Connection {
 
     /// Sends a call and waits for its reply.
     pub(crate) async fn ask(&self, call: &Call) -> Result<ReplyFrame, Error> {
-        let lost = Error::OutcomeUnknown {
-            reason: CONNECTION_LOST,
-        };
+        let lost = Error::outcome_unknown(CONNECTION_LOST);
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, receiver) = oneshot::channel();
         let Some(mut guard) = InFlightGuard::begin(&self.in_flight, number, sender) else {

@@ -79,9 +79,7 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
 
 /// Sends `call` to the first of `members` that admits the client, and decodes the response.
 async fn send<T: Payload>(members: &[Remote], call: &Call) -> Result<T, Error> {
-    let invalid = || Error::OutcomeUnknown {
-        reason: INVALID_RESPONSE,
-    };
+    let invalid = || Error::outcome_unknown(INVALID_RESPONSE);
     let mut failures = Failures::new(RetrySafety::AtMostOnce);
     for member in members {
         match member.call(call).await {

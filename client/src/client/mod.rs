@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex as SyncMutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::{LostResponse, lock};
+use consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE, lock};
 use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
 use futures::future::BoxFuture;
 use node::{ReadLevel, SessionAnswer};
@@ -48,9 +48,7 @@ use crate::client::session::{SequenceGuard, Session};
 use crate::protocol::message::{Reply, Request, encode};
 
 /// The error of an attempt without a reply.
-const UNANSWERED: Error = Error::OutcomeUnknown {
-    reason: NO_RESPONSE,
-};
+const UNANSWERED: Error = Error::outcome_unknown(NO_RESPONSE);
 
 /// A client of a cluster that replicates `S`. Cheap to clone; clones share one session and can be
 /// used concurrently.
@@ -94,8 +92,6 @@ struct Shared {
     session: Mutex<Option<Arc<Session>>>,
 }
 
-const RESPONSE_UNAVAILABLE: &str = LostResponse::Unavailable.to_text();
-const RESPONSE_UNDECODABLE: &str = LostResponse::Undecodable.to_text();
 const SESSION_GONE: &str = "the session ended while the command was in flight";
 
 impl<S: Queryable> Client<S> {
@@ -197,7 +193,7 @@ impl<S: Queryable> Client<S> {
     /// # Errors
     /// [`Error`] states whether the command may have been applied. [`Error::OutcomeUnknown`] means
     /// that no member reported the outcome within the [request
-    /// timeout](ClientConfig::request_timeout). [`Error::Stopped`] states why no member was reached
+    /// timeout](ClientConfig::request_timeout). [`Error::Unreachable`] states why no member was reached
     /// ([`Error::is_unreachable`]).
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
         let (index, response) = self.shared.execute_boxed(encode(command)?).await?;
@@ -221,7 +217,8 @@ impl<S: Queryable> Client<S> {
     pub async fn query_at(&self, level: ReadLevel, query: &S::Query) -> Result<S::Answer, Error> {
         let response = self.shared.query_boxed(level, encode(query)?).await?;
         let reason = "its response does not decode; client and members differ in their types";
-        S::Answer::decode(response).map_err(|error| undecodable(&error, reason))
+        S::Answer::decode(response)
+            .map_err(|error| undecodable(&error, Error::outcome_unknown(reason)))
     }
 
     /// Returns the read level for read-your-writes: a query at this level sees all writes of this
@@ -338,15 +335,11 @@ impl Shared {
                     // If the deadline passes first, the next command finds the expired session and
                     // discards it.
                     let _ = self.discard_session(&session, &attempts).await;
-                    return Err(Error::OutcomeUnknown {
-                        reason: SESSION_GONE,
-                    });
+                    return Err(Error::outcome_unknown(SESSION_GONE));
                 }
                 Ok((index, SessionAnswer::Answered(response))) => return Ok((index, response)),
                 Ok(_) => {
-                    return Err(Error::OutcomeUnknown {
-                        reason: RESPONSE_UNAVAILABLE,
-                    });
+                    return Err(RESPONSE_UNAVAILABLE);
                 }
                 Err(error) => return Err(error),
             }
@@ -542,11 +535,11 @@ impl Shared {
 }
 
 /// Logs a response that does not decode, and returns the error for the caller.
-fn undecodable(error: &consensus_api::PayloadError, reason: &'static str) -> Error {
+fn undecodable(error: &consensus_api::PayloadError, lost: Error) -> Error {
     tracing::warn!(
         "a response does not decode, so client and members differ in their types: {error}"
     );
-    Error::OutcomeUnknown { reason }
+    lost
 }
 
 impl<S> Clone for Client<S> {

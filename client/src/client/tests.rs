@@ -319,13 +319,9 @@ impl Endpoint for Faulty {
             }
             1 => {
                 state.applied.insert(command);
-                Err(Error::OutcomeUnknown {
-                    reason: "the response was lost",
-                })
+                Err(Error::outcome_unknown("the response was lost"))
             }
-            2 => Err(Error::OutcomeUnknown {
-                reason: "the request was lost",
-            }),
+            2 => Err(Error::outcome_unknown("the request was lost")),
             3 => Err(Error::SessionExpired { session }),
             4 => Err(Error::Refused {
                 reason: "no permission".to_owned(),

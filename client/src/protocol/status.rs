@@ -24,11 +24,12 @@ use consensus_api::internal::lock;
 use consensus_api::internal::{Encoding, Flag, List, Optional, Text, WithLength, ZeroIsNone};
 use consensus_api::{
     ClusterId, ConnectionState, EngineName, PeerConnection, PeerProgress, PeerRefusal,
-    PeerRefusalKind, Role, Wire, wire,
+    PeerRefusalKind, Role, StopCause, Wire, wire,
 };
+use node::internal::SNAPSHOT_FAILED;
 use node::{PlacementStatus, Removal, Status, StoreRefusal};
 
-use crate::protocol::wire::WireError;
+use crate::protocol::wire::{WireError, decode_stop_cause};
 
 const ROLES: [Role; 5] = [
     Role::Leader,
@@ -61,13 +62,29 @@ const KINDS: [PeerRefusalKind; 13] = [
 
 // The encodings of the structs. These belong to other crates, so they cannot implement `Wire` here.
 struct StatusFields;
+struct SentFields;
 struct ProgressFields;
 struct ConnectionFields;
 struct PeerRefusalFields;
 struct StoreRefusalFields;
 struct RemovalFields;
 
-wire!(StatusFields for Status {
+impl Encoding<Status> for StatusFields {
+    fn put(status: &Status, out: &mut BytesMut) {
+        SentFields::put(status, out);
+    }
+
+    /// The protocol has the cause of a failed snapshot only as a warning.
+    fn take(from: &mut Bytes) -> Result<Status, WireError> {
+        let mut status: Status = SentFields::take(from)?;
+        let mut warnings = status.warnings.iter().rev();
+        let cause = warnings.find_map(|warning| warning.strip_prefix(SNAPSHOT_FAILED));
+        status.snapshot_failure = cause.map(str::to_owned);
+        Ok(status)
+    }
+}
+
+wire!(SentFields for Status {
     node,
     engine as InternedName,
     role as RoleName,
@@ -83,7 +100,8 @@ wire!(StatusFields for Status {
     refused_stores as List<StoreRefusalFields>,
     removed as Optional<RemovalFields>,
     warnings as List<Text>,
-    stopped as Optional<Text>,
+    snapshot_failure as NotSent,
+    stopped as Optional<CauseText>,
 });
 wire!(ProgressFields for PeerProgress { peer, matched, next, inflight_bytes as Size, needs_snapshot as Flag });
 wire!(ConnectionFields for PeerConnection {
@@ -198,6 +216,30 @@ impl Encoding<PeerRefusalKind> for KindNumber {
     }
 }
 
+/// A field that takes no bytes, and decodes as `None`.
+struct NotSent;
+
+impl<T> Encoding<Option<T>> for NotSent {
+    fn put(_: &Option<T>, _: &mut BytesMut) {}
+
+    fn take(_: &mut Bytes) -> Result<Option<T>, WireError> {
+        Ok(None)
+    }
+}
+
+/// The cause of a stop as its message.
+struct CauseText;
+
+impl Encoding<StopCause> for CauseText {
+    fn put(cause: &StopCause, out: &mut BytesMut) {
+        Text::put(&cause.to_string(), out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<StopCause, WireError> {
+        Text::take(from).map(decode_stop_cause)
+    }
+}
+
 /// A size in memory as a `u64`.
 struct Size;
 
@@ -304,6 +346,7 @@ mod tests {
                 told_by: Some(NodeId(2)),
             }),
             warnings: vec!["a warning".to_owned()],
+            snapshot_failure: None,
             stopped: Some("its disk is full".into()),
         }
     }

@@ -240,9 +240,7 @@ fn replies_match_golden_bytes() {
 fn errors_match_golden_bytes() {
     let waited = Duration::from_millis(6);
     let lagging = Bytes::from("the member's state machine is behind its log");
-    let unknown = Error::OutcomeUnknown {
-        reason: "the member that was asked does not know the outcome",
-    };
+    let unknown = Error::outcome_unknown("the member that was asked does not know the outcome");
     for (error, digits) in [
         (
             Error::NoLeader {

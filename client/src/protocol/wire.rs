@@ -47,8 +47,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 /// A decoding error. The connection is closed after such an error.
 pub(crate) use consensus_api::MessageError as WireError;
-use consensus_api::internal::{Encoding, Optional, Rest};
-use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp, Wire, wire};
+use consensus_api::internal::{Encoding, Explain, Optional, Rest};
+use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp, StopCause, Wire, wire};
+use node::internal::AdminRefusal;
 use node::{ReadLevel, SessionAnswer};
 
 use crate::legacy::stall::Stall;
@@ -415,13 +416,29 @@ fn put_error(error: &Error, out: &mut BytesMut) {
             );
         }
         Error::Lagging { waited } => put(STALLED, millis(*waited), 0, Stall::Lagging.encode()),
+        Error::IndexNotReached { index, waited } => {
+            put(
+                STALLED,
+                millis(*waited),
+                0,
+                &format!("{NOT_COMMITTED}{index}"),
+            );
+        }
         Error::Busy { bytes_max } => put(BUSY, *bytes_max as u64, 0, ""),
         Error::TooLarge { bytes, bytes_max } => {
             put(TOO_LARGE, *bytes as u64, *bytes_max as u64, "");
         }
         Error::Refused { reason } => put(REQUEST_REFUSED, 0, 0, reason),
+        Error::WouldLoseQuorum { problem } => {
+            let refusal = AdminRefusal::WouldLoseQuorum(problem.clone());
+            put(REQUEST_REFUSED, 0, 0, &refusal.encode());
+        }
         Error::StorageFull => put(STORAGE_FULL, 0, 0, ""),
-        Error::Stopped { cause } => put(STOPPED, 0, 0, cause),
+        Error::Stopped { cause } => put(STOPPED, 0, 0, &cause.to_string()),
+        // The errors of a client that the member has used. They had no effect.
+        Error::Unreachable { .. } | Error::HandshakeFailed { .. } => {
+            put(STOPPED, 0, 0, &error.explain().cause)
+        }
         Error::SessionExpired { session } => {
             let offset = u64::from(session.offset);
             put(SESSION_EXPIRED, session.index.0, offset, "");
@@ -443,9 +460,15 @@ fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
         STALLED if Stall::decode(from) == Stall::Lagging => Error::Lagging {
             waited: Duration::from_millis(first),
         },
-        STALLED => Error::NoLeader {
-            waited: Duration::from_millis(first),
-            removed: (second > 0).then_some(Index(second)),
+        STALLED => match decode_index(from) {
+            Some(index) => Error::IndexNotReached {
+                index,
+                waited: Duration::from_millis(first),
+            },
+            None => Error::NoLeader {
+                waited: Duration::from_millis(first),
+                removed: (second > 0).then_some(Index(second)),
+            },
         },
         BUSY => Error::Busy {
             bytes_max: first as usize,
@@ -454,10 +477,10 @@ fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
             bytes: first as usize,
             bytes_max: second as usize,
         },
-        REQUEST_REFUSED => Error::Refused { reason: text() },
+        REQUEST_REFUSED => AdminRefusal::decode(text()).into(),
         STORAGE_FULL => Error::StorageFull,
         STOPPED => Error::Stopped {
-            cause: text().into(),
+            cause: decode_stop_cause(text()),
         },
         SESSION_EXPIRED => Error::SessionExpired {
             session: SessionId {
@@ -465,10 +488,26 @@ fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
                 offset: second as u32,
             },
         },
-        _ => Error::OutcomeUnknown {
-            reason: UNKNOWN_ON_MEMBER,
-        },
+        _ => Error::outcome_unknown(UNKNOWN_ON_MEMBER),
     })
+}
+
+/// The text of an `IndexNotReached`, which the index follows. A client of version 0.1.3 retries
+/// such an error like any `NoLeader`, and shows the text as its reason.
+const NOT_COMMITTED: &str = "the member has not committed entry ";
+
+/// Returns the index in the text of an `IndexNotReached`, and `None` for any other text.
+fn decode_index(text: &[u8]) -> Option<Index> {
+    let digits = str::from_utf8(text).ok()?.strip_prefix(NOT_COMMITTED)?;
+    digits.parse().ok().map(Index)
+}
+
+/// Returns the cause whose message is `text`. Version 0.1.3 sends nothing but the message.
+pub(super) fn decode_stop_cause(text: String) -> StopCause {
+    let mut plain = [StopCause::ShutDown, StopCause::RuntimeGone].into_iter();
+    plain
+        .find(|cause| cause.to_string() == text)
+        .unwrap_or_else(|| text.into())
 }
 
 /// Returns a fresh random nonce.
@@ -517,12 +556,18 @@ mod tests {
                 bytes_max: 1,
             }),
             Err(Error::Refused { reason: text() }),
-            Err(Error::OutcomeUnknown {
-                reason: UNKNOWN_ON_MEMBER,
-            }),
+            Err(Error::outcome_unknown(UNKNOWN_ON_MEMBER)),
             Err(Error::StorageFull),
             Err(Error::Stopped {
                 cause: text().into(),
+            }),
+            Err(Error::Stopped {
+                cause: StopCause::ShutDown,
+            }),
+            Err(Error::WouldLoseQuorum { problem: text() }),
+            Err(Error::IndexNotReached {
+                index,
+                waited: Duration::from_millis(5),
             }),
             Err(Error::SessionExpired { session }),
         ]

@@ -225,9 +225,7 @@ fn after_panic(number: u64, is_read_only: bool) -> Outgoing {
             reason: READ_PANICKED.to_owned(),
         }
     } else {
-        Error::OutcomeUnknown {
-            reason: "the request panicked",
-        }
+        Error::outcome_unknown("the request panicked")
     };
     (
         wire::encode_reply(number, &(None, Err(error)), ""),
@@ -263,7 +261,7 @@ pub(crate) fn outgoing(
             bytes_max: responses.bytes_max,
         }
     } else {
-        Error::OutcomeUnknown { reason: NOT_READ }
+        Error::outcome_unknown(NOT_READ)
     };
     (
         wire::encode_reply(number, &(leader, Err(refusal)), ""),

@@ -157,7 +157,7 @@ fn encode_response(response: &impl Payload, is_read_only: bool) -> Result<Bytes,
         if is_read_only {
             error
         } else {
-            Error::OutcomeUnknown { reason: UNSENDABLE }
+            Error::outcome_unknown(UNSENDABLE)
         }
     })
 }

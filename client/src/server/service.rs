@@ -225,6 +225,6 @@ fn reserve_in_session(
     match reserve(response, responses) {
         Ok((response, permit)) => Ok((SessionAnswer::Answered(response), permit)),
         Err(Error::TooLarge { .. }) => Ok((SessionAnswer::CarriedOut, None)),
-        Err(_) => Err(Error::OutcomeUnknown { reason: NOT_READ }),
+        Err(_) => Err(Error::outcome_unknown(NOT_READ)),
     }
 }

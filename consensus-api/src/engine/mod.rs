@@ -302,7 +302,12 @@ impl Timing {
     /// # Errors
     /// Returns [`StartError::Options`] with the invalid field and the remedy.
     pub fn check(&self) -> Result<(), StartError> {
-        let wrong = |field, problem| Err(StartError::Options { field, problem });
+        let wrong = |field, problem: &'static str| {
+            Err(StartError::Options {
+                field,
+                problem: problem.into(),
+            })
+        };
         if self.heartbeat.is_zero() {
             return wrong("heartbeat", "must be longer than zero; 100 ms is usual");
         }

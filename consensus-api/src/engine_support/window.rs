@@ -110,7 +110,7 @@ impl FlowLimits {
             let problem = "must be greater than zero, or nothing is ever sent";
             return Err(StartError::Options {
                 field: "flow",
-                problem,
+                problem: problem.into(),
             });
         }
         Ok(())

@@ -12,9 +12,9 @@ pub use crate::engine::field_encoding::{
 };
 pub use crate::engine::wire::Variants;
 pub use crate::engine_support::heartbeat_timer::HeartbeatTimer;
+pub use crate::error::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE};
 pub use crate::explanation::{Explain, Explanation};
 pub use crate::health::DirectoryUsage;
-pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};
 pub use crate::options::{Amount, OptionField, check_amount};
 pub use crate::poison::{ignore_poison, lock};
 pub use crate::primitives::decimal::Decimal;

@@ -32,7 +32,7 @@ pub enum FailureKind {
     HandshakeFailed,
     /// A running target cannot serve the request now, for example because it has no leader.
     Unavailable,
-    /// The target has a leader, but its state machine is behind.
+    /// The target's state machine is behind the log, or behind the index that a read asks for.
     Lagging,
     /// No retry can help.
     Permanent,
@@ -40,20 +40,21 @@ pub enum FailureKind {
 
 impl FailureKind {
     /// Classifies the error of a node, or of the connection to a node.
-    pub fn of(error: &Error) -> Self {
+    pub const fn of(error: &Error) -> Self {
         match error {
-            Error::Stopped { .. } if error.is_handshake_failure() => Self::HandshakeFailed,
-            Error::Stopped { .. } if error.is_unreachable() => Self::Unreachable,
+            Error::HandshakeFailed { .. } => Self::HandshakeFailed,
+            Error::Unreachable { .. } => Self::Unreachable,
             Error::Stopped { .. } => Self::Stopped,
             Error::OutcomeUnknown { .. } => Self::NoResponse,
             Error::NoLeader {
                 removed: Some(_), ..
             } => Self::Removed,
             Error::NoLeader { .. } | Error::Busy { .. } | Error::StorageFull => Self::Unavailable,
-            Error::Lagging { .. } => Self::Lagging,
-            Error::Refused { .. } | Error::TooLarge { .. } | Error::SessionExpired { .. } => {
-                Self::Permanent
-            }
+            Error::Lagging { .. } | Error::IndexNotReached { .. } => Self::Lagging,
+            Error::Refused { .. }
+            | Error::WouldLoseQuorum { .. }
+            | Error::TooLarge { .. }
+            | Error::SessionExpired { .. } => Self::Permanent,
         }
     }
 
@@ -79,9 +80,7 @@ impl RetryError for Error {
         if self.may_have_happened() {
             return self;
         }
-        Self::OutcomeUnknown {
-            reason: "an attempt got no response",
-        }
+        Self::outcome_unknown("an attempt got no response")
     }
 }
 

@@ -9,9 +9,7 @@ use super::policy::Retry;
 use crate::{Error, Index, Prng, SessionId, Time};
 
 const BACKOFF: Backoff = Backoff::new(millis(10), millis(50));
-const UNKNOWN: Error = Error::OutcomeUnknown {
-    reason: "the connection broke",
-};
+const UNKNOWN: Error = Error::outcome_unknown("the connection broke");
 const NO_LEADER: Error = Error::NoLeader {
     waited: Duration::ZERO,
     removed: None,

@@ -163,7 +163,7 @@ async fn serve(
     http_port::serve(listener, routes, http_port::connections_max(0), stop).await;
     let failed = node.status().stopped;
     node.shutdown().await;
-    failed.map_or(Ok(()), |cause| Err(cause.as_ref().into()))
+    failed.map_or(Ok(()), |cause| Err(cause.into()))
 }
 
 async fn add(members: Members, secret: Secret) -> Result<(), Box<dyn Error>> {

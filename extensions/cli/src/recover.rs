@@ -11,10 +11,11 @@ use program::{Explain, Explanation};
 use quorate::host::GroupId;
 use quorate::internal::{acceptance_flags, check_survivor_cluster, nothing_done};
 use quorate::offline::{DatabaseCopy, Loss, OfflineError, Survivor, Until};
+use quorate::storage::StorageError;
 use quorate::{NodeId, StartError};
 use serde_json::{Value, json};
 use storage_file::StoppedLog;
-use storage_file::internal::{DirectoryOfHost, recover_command};
+use storage_file::internal::recover_command;
 
 use crate::console::print;
 use crate::failure::Failure;
@@ -297,9 +298,7 @@ impl Settings {
 /// Explains the error of opening a survivor. A host with several groups has other remedies than a
 /// single node.
 fn describe_error(error: &OfflineError) -> Explanation {
-    if let OfflineError::Log(StartError::Storage(error)) = error
-        && let Some(DirectoryOfHost { path }) = DirectoryOfHost::from_error(error)
-    {
+    if let OfflineError::Log(StartError::Storage(StorageError::DirectoryOfHost { path })) = error {
         let cause = format!("{} belongs to a host with several groups", path.display());
         return Explanation::new(cause).with_remedy(
             "name the group with --group. For partitions, start the surviving hosts, and run \

@@ -231,7 +231,7 @@ impl Coordination {
         let ended = status.wait_for(|status| status.stopped.is_some()).await;
         let cause = ended.ok().and_then(|status| status.stopped.clone());
         NodeError::Stopped {
-            cause: cause.unwrap_or_else(|| Arc::from("the node was dropped")),
+            cause: cause.unwrap_or(consensus_api::StopCause::RuntimeGone),
         }
         .into()
     }

@@ -48,8 +48,8 @@ impl Error {
 
     /// Returns the error for a response whose variant does not match the request.
     pub(crate) const fn unexpected_response() -> Self {
-        Self::Node(consensus_api::Error::OutcomeUnknown {
-            reason: "the response of the store does not match the request",
-        })
+        Self::Node(consensus_api::Error::outcome_unknown(
+            "the response of the store does not match the request",
+        ))
     }
 }

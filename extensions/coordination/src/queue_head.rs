@@ -36,9 +36,9 @@ pub(crate) struct QueueHead {
 /// Backoff before a failed delete is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The error if the task that owns the queue key ends without a result.
-const RUNTIME_GONE: Error = Error::Node(NodeError::OutcomeUnknown {
-    reason: "the tokio runtime is shutting down",
-});
+const RUNTIME_GONE: Error = Error::Node(NodeError::outcome_unknown(
+    "the tokio runtime is shutting down",
+));
 
 impl QueueHead {
     /// Puts a key into the queue `name`, and waits until that key is the first.

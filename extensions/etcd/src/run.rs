@@ -5,6 +5,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use consensus_api::StopCause;
 use futures::future::join;
 use program::Explanation;
 use program::signals::Termination;
@@ -82,7 +83,10 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
     let mut serve = pin!(serve);
     tokio::select! {
         // `serve` ends only when the node stops.
-        () = &mut serve => return Err(Explanation::new(node.status().stopped.unwrap_or_default())),
+        () = &mut serve => {
+            let cause = node.status().stopped.unwrap_or(StopCause::ShutDown);
+            return Err(Explanation::new(cause));
+        }
         removed = removed => removed?,
         () = termination.requested() => {}
     }

@@ -121,16 +121,21 @@ impl From<consensus_api::Error> for Error {
     fn from(error: consensus_api::Error) -> Self {
         use consensus_api::Error as NodeError;
         match error {
-            NodeError::OutcomeUnknown { reason } => Self::unknown(reason),
-            NodeError::Refused { reason } => Self::Refused { reason },
+            NodeError::OutcomeUnknown { reason, .. } => Self::unknown(reason),
+            NodeError::Refused { reason } | NodeError::WouldLoseQuorum { problem: reason } => {
+                Self::Refused { reason }
+            }
             NodeError::TooLarge { bytes, bytes_max } => Self::too_large(bytes, bytes_max),
             NodeError::NoLeader { .. } => Self::unavailable("no leader could be reached"),
-            NodeError::Lagging { .. } => Self::unavailable("the replica is behind its log"),
+            NodeError::Lagging { .. } | NodeError::IndexNotReached { .. } => {
+                Self::unavailable("the replica is behind its log")
+            }
             NodeError::Busy { .. } => Self::unavailable("the replica is busy"),
             NodeError::StorageFull => Self::unavailable("the disk is full"),
             NodeError::Stopped { cause } => {
                 Self::unavailable(format!("the replica has stopped: {cause}"))
             }
+            other if other.is_unreachable() => Self::unavailable(other.explain().cause),
             other if other.may_have_happened() => Self::unknown(other.to_string()),
             other => Self::refused(other.to_string()),
         }

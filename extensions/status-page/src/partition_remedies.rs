@@ -8,7 +8,6 @@
 use consensus_api::NodeId;
 use consensus_api::health::ProblemKind;
 use node::Health;
-use node::internal::{CauseWithRemedy, sentence};
 
 /// The beginning of every command.
 const PROGRAM: &str = "quorate partitions";
@@ -18,7 +17,7 @@ pub(crate) type Advice = (String, Vec<(&'static str, String)>);
 
 /// Returns the advice for a problem of `health`.
 pub(crate) fn advice(problem: &node::Problem, health: &Health) -> Advice {
-    let with_remedy = |remedy: &str| format!("{} {remedy}", cause_of(problem));
+    let with_remedy = |remedy: &str| format!("{} {remedy}", cause_of(problem, health));
     let add = |when, host: NodeId| vec![(when, format!("{PROGRAM} add-host {host} HOST:PORT"))];
     match (problem.kind, problem.node) {
         (ProblemKind::MemberUnreachable, Some(host)) => {
@@ -32,7 +31,7 @@ pub(crate) fn advice(problem: &node::Problem, health: &Health) -> Advice {
             (text, commands)
         }
         (ProblemKind::StoreRefused, Some(host)) if health.member(host).is_none() => (
-            cause_of(problem),
+            cause_of(problem, health),
             add("It should belong to the cluster", host),
         ),
         // Only a rollback has a separate remedy. Its replicas stop, so no group adds them again.
@@ -101,10 +100,27 @@ fn lacks_majority(health: &Health) -> bool {
     2 * absent.count() >= voters.count()
 }
 
-/// Returns the cause of `problem`, without the remedy that the cause may include.
-fn cause_of(problem: &node::Problem) -> String {
-    match CauseWithRemedy::from_text(&problem.cause) {
-        Some(parts) if problem.remedy.is_empty() => sentence(parts.cause),
+/// Returns the cause of `problem`. A cause that includes the remedy for a single group is replaced.
+fn cause_of(problem: &node::Problem, health: &Health) -> String {
+    let Some(host) = problem.node.filter(|_| problem.remedy.is_empty()) else {
+        return problem.cause.clone();
+    };
+    let member = health.member(host);
+    match (
+        problem.kind,
+        member.and_then(|member| member.address.as_ref()),
+    ) {
+        (ProblemKind::MemberUnreachable, Some(address)) => {
+            format!("Host {host} at {address} is unreachable.")
+        }
+        (ProblemKind::MemberUnreachable, None) => format!("Host {host} is unreachable."),
+        (ProblemKind::StoreRefused, _) if member.is_none() => {
+            format!("Host {host} is not a member of the cluster, so its messages are refused.")
+        }
+        (ProblemKind::StoreRefused, _) => {
+            format!("The disk of host {host} was wiped or is a copy, so its messages are refused.")
+        }
+        (ProblemKind::Removed, _) => format!("Host {host} was removed from the group of the map."),
         _ => problem.cause.clone(),
     }
 }

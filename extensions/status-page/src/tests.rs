@@ -139,6 +139,7 @@ fn leader() -> Status {
         refused_stores: Vec::new(),
         removed: None,
         warnings: Vec::new(),
+        snapshot_failure: None,
         stopped: None,
     }
 }

@@ -98,7 +98,7 @@ impl Table {
         let seed = config.seed.map_or_else(getrandom::u64, Ok);
         let seed = seed.map_err(|_| StartError::Options {
             field: "seed",
-            problem,
+            problem: problem.into(),
         })?;
         let coordinator = Arc::new(Coordinator::new(
             route,

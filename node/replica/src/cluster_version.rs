@@ -13,9 +13,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, TryGetError};
 use consensus_api::internal::program_name;
-use consensus_api::{Error, Failure, NodeId, wire};
-
-use crate::legacy::texts::Incompatibility;
+use consensus_api::{Error, Incompatibility, NodeId, wire};
 
 /// The highest level of quorate's own replicated behaviour in this build. A change of that
 /// behaviour must raise the level, and must depend on the agreed version
@@ -115,26 +113,24 @@ impl ClusterVersion {
     /// Fails if a member with this version does not support `agreed`. `what` names the source of
     /// `agreed` in the error.
     #[doc(hidden)]
-    pub fn check(self, agreed: Self, what: &str) -> Result<(), Failure> {
+    pub fn check(self, agreed: Self, what: &str) -> Result<(), Incompatibility> {
         if self.covers(agreed) {
             return Ok(());
         }
-        let machine = agreed.machine;
-        let core = agreed.core;
-        Err(Failure(if self.machine < machine {
+        let recorded_in = what.to_owned();
+        Err(if self.machine < agreed.machine {
             Incompatibility::OldStateMachine {
-                agreed: machine,
-                source: what,
+                agreed: agreed.machine,
                 own: self.machine,
+                recorded_in,
             }
-            .to_text()
         } else {
-            format!(
-                "all members have agreed, as {what} says, on level {core} of quorate, and this node's build has level {}; start it with \
-                 a build as new as theirs",
-                self.core
-            )
-        }))
+            Incompatibility::OldQuorate {
+                agreed: agreed.core,
+                own: self.core,
+                recorded_in,
+            }
+        })
     }
 
     /// Decodes the `u32` level and the `u32` state machine version.

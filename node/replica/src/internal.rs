@@ -17,12 +17,9 @@ pub use crate::health::outbox::OutboxReport;
 pub use crate::health::text::{approximate, byte_size, sentence};
 pub use crate::legacy::agreement::is_agreement;
 pub use crate::legacy::reserved_sessions::{InternalRequest, NOOP_SESSION, TIMER_SESSION};
-pub use crate::legacy::texts::{
-    CauseWithRemedy, ForcibleRefusal, Incompatibility, NEEDS_DISK_STATE, RUNTIME_GONE, SHUT_DOWN,
-    StopCause,
-};
 pub use crate::legacy::unique_session::{SessionIdKind, UNIQUE_SESSION};
 pub use crate::log_field::log_field;
+pub use crate::message::admin_request::AdminRefusal;
 pub use crate::message::admin_request::without_stores;
 pub use crate::origin::SharedOrigin;
 pub use crate::origin::continuation::ClusterContinuation;
@@ -36,6 +33,7 @@ pub use crate::replica::quiescence::Activity;
 pub use crate::replica::requests::proposals::APPLY_BEHIND;
 pub use crate::replica::requests::stage::{Stage, StageObserver};
 pub use crate::replica::stored_origin::{StoredOrigin, is_rolled_back, outline_of_engine};
+pub use crate::replica::warnings::SNAPSHOT_FAILED;
 pub use crate::replica::warnings::Warnings;
 pub use crate::reply::{AnyReply, AnyResponse, KeyedReply, ReplySink};
 pub use crate::request_header::{KeyHeader, RequestHeader};

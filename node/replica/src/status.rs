@@ -1,14 +1,11 @@
 //! [`Status`]: the state that a node reports to operators and programs.
 
 use std::fmt;
-use std::sync::Arc;
 
 use consensus_api::{
     ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
-    PeerProgress, PeerRefusalKind, Role, StoreId,
+    PeerProgress, PeerRefusalKind, Role, StopCause, StoreId,
 };
-
-use crate::legacy::texts::{CauseWithRemedy, SnapshotFailure};
 
 /// The recent state of a node, as `Node::status` returns it. The indexes lag by at most 5 ms.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,8 +46,11 @@ pub struct Status {
     /// most 32, with the newest last.
     #[doc(alias = "alerts")]
     pub warnings: Vec<String>,
+    /// The cause of the last snapshot failure, or `None` once a snapshot has succeeded. Until then
+    /// the node does not compact its log.
+    pub snapshot_failure: Option<String>,
     /// The cause of the node's stop. `None` while it runs.
-    pub stopped: Option<Arc<str>>,
+    pub stopped: Option<StopCause>,
 }
 
 /// The evidence that a node was removed from its cluster.
@@ -74,13 +74,7 @@ impl fmt::Display for Removal {
             ),
         };
         let remedy = "shut it down, or add it again on a member";
-        f.write_str(
-            &CauseWithRemedy {
-                cause: &cause,
-                remedy,
-            }
-            .to_text(),
-        )
+        write!(f, "{cause}; {remedy}")
     }
 }
 
@@ -104,13 +98,7 @@ impl fmt::Display for StoreRefusal {
             );
             let remedy = "add it as a learner (if it was to be an initial member, the others were started with \
                           another list of them)";
-            return f.write_str(
-                &CauseWithRemedy {
-                    cause: &cause,
-                    remedy,
-                }
-                .to_text(),
-            );
+            return write!(f, "{cause}; {remedy}");
         }
         let cause = format!(
             "node {node} is known by another disk (store {known}) than the one it runs on (store {found}), \
@@ -120,27 +108,11 @@ impl fmt::Display for StoreRefusal {
             "bring the old disk back, or remove node {node} and add it again (in quarantine it is readmitted \
              automatically)"
         );
-        f.write_str(
-            &CauseWithRemedy {
-                cause: &cause,
-                remedy: &remedy,
-            }
-            .to_text(),
-        )
+        write!(f, "{cause}; {remedy}")
     }
 }
 
 impl Status {
-    /// Returns the cause of the last snapshot failure, or `None` once a snapshot has succeeded.
-    /// Until then the node does not compact its log.
-    pub fn snapshot_failure(&self) -> Option<&str> {
-        let failure = self
-            .warnings
-            .iter()
-            .find_map(|note| SnapshotFailure::from_text(note))?;
-        Some(failure.cause)
-    }
-
     /// Returns whether this node is a voter or a learner of a leaderless engine.
     #[doc(hidden)]
     pub fn is_leaderless(&self) -> bool {
@@ -271,6 +243,7 @@ pub(crate) mod tests {
             refused_stores: Vec::new(),
             removed: None,
             warnings: Vec::new(),
+            snapshot_failure: None,
             stopped: None,
         }
     }

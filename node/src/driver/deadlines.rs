@@ -14,8 +14,8 @@ use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
 use consensus_api::internal::lock;
-use consensus_api::{Error, Time};
-use replica::internal::{APPLY_BEHIND, NODE_STOPPED, RUNTIME_GONE, caught};
+use consensus_api::{Error, StopCause, Time};
+use replica::internal::{APPLY_BEHIND, NODE_STOPPED, caught};
 use replica::{ApplyWork, Tickets};
 
 use crate::driver::read_queue::{ReadQueue, Turn};
@@ -156,9 +156,9 @@ impl Deadlines {
 
     /// Fails all requests, because the node has stopped with `cause`. The commands are committed,
     /// so they end with an unknown outcome.
-    pub(super) fn fail_all(&mut self, cause: &str) {
+    pub(super) fn fail_all(&mut self, cause: &StopCause) {
         let stopped = Error::Stopped {
-            cause: cause.into(),
+            cause: cause.clone(),
         };
         // Dropping the closure of a read may panic.
         let _ = caught(|| self.fail_upto(Time::MAX, NODE_STOPPED, &stopped));
@@ -190,6 +190,6 @@ impl Deadlines {
 impl Drop for Deadlines {
     /// Fails the requests of a node whose runtime was dropped.
     fn drop(&mut self) {
-        self.fail_all(RUNTIME_GONE);
+        self.fail_all(&StopCause::RuntimeGone);
     }
 }

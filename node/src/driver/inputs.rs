@@ -8,13 +8,14 @@ use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{Entry, Error, LogStorage, StorageError, Transport, TransportEvent, WriteSeq};
+use consensus_api::{
+    Entry, Error, LogStorage, StopCause, StorageError, Transport, TransportEvent, WriteSeq,
+};
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
 use replica::Load;
-use replica::internal::RUNTIME_GONE;
 use tokio::sync::mpsc;
 
 use crate::any_log::AnyLog;
@@ -250,7 +251,7 @@ impl Drop for RequestReceiver {
     fn drop(&mut self) {
         for request in self.close() {
             request.refuse(Error::Stopped {
-                cause: RUNTIME_GONE.into(),
+                cause: StopCause::RuntimeGone,
             });
         }
     }

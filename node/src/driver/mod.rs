@@ -279,7 +279,7 @@ impl<E: Engine> Driver<E> {
 
     /// Publishes the status and the metrics. Breaks if the replica has stopped.
     fn publish(&mut self, now: &mut Time) -> ControlFlow<()> {
-        if let Some(cause) = self.replica.stopped().map(str::to_owned) {
+        if let Some(cause) = self.replica.stopped().cloned() {
             self.execute_outputs(now);
             self.publisher.publish_end(&self.replica, &cause);
             return ControlFlow::Break(());
@@ -423,7 +423,7 @@ impl<E: Engine> Driver<E> {
                     self.replica.snapshot_taken(now, mark);
                     has_taken_snapshot = true;
                 }
-                Feedback::Failed(failure) => self.replica.stop(failure.0),
+                Feedback::Failed(cause) => self.replica.stop(cause),
                 Feedback::FailedAt(position, failure) => {
                     let committed = self.replica.durable_commit();
                     let recorder = &mut self.stop_recorder;
@@ -485,7 +485,7 @@ impl<E: Engine> Driver<E> {
                         .stop(format!("its snapshot storage panicked: {message}"));
                 }
                 ChunkReport::Failed { cause } => {
-                    self.replica.note(format!(
+                    self.replica.warn(format!(
                         "a snapshot could not be received, and is asked for again: {cause}"
                     ));
                 }

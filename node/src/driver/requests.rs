@@ -7,11 +7,11 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, Error, Index, LogReader, LogStorage, StorageError, Time};
+use consensus_api::{Engine, Error, Index, LogReader, LogStorage, StopCause, StorageError, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use replica::AdminRequest;
-use replica::internal::{AppliedEntries, SHUT_DOWN};
+use replica::internal::AppliedEntries;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
@@ -111,7 +111,7 @@ impl<E: Engine> Driver<E> {
                 Request::AgreeOnKeys(at, to) => drop(to.send(self.replica.agree_on_keys(now, at))),
                 Request::Health(request) => self.take_health_request(now, request),
                 Request::Metrics(response) => drop(response.send(self.current_counts(now))),
-                Request::Warn(warning) => self.replica.note(warning),
+                Request::Warn(warning) => self.replica.warn(warning),
                 Request::Fail(cause) => self.replica.stop(cause),
                 Request::SuggestAddress(node, address) => {
                     // A new node has no membership until the leader's entries reach it.
@@ -172,7 +172,7 @@ impl<E: Engine> Driver<E> {
         for request in self.inputs.requests.extract_if(.., takes_budget) {
             drop(self.inputs.issuer.permit(request.bytes()));
             request.refuse(Error::Stopped {
-                cause: SHUT_DOWN.into(),
+                cause: StopCause::ShutDown,
             });
         }
     }
@@ -237,11 +237,11 @@ impl<E: Engine> Driver<E> {
     pub(super) fn stop_if_quiet(&mut self, now: Time) {
         if let Some(stopping) = &mut self.stopping {
             stopping.is_refusing = true;
-            self.replica.refuse_queued(SHUT_DOWN);
+            self.replica.refuse_queued(StopCause::ShutDown);
             let is_quiet =
                 self.replica.is_quiet() && self.deadlines.poll_idle(&self.task).is_ready();
             if is_quiet || now >= stopping.deadline {
-                self.replica.stop(SHUT_DOWN.to_owned());
+                self.replica.stop(StopCause::ShutDown);
             }
             self.timer.set_no_later_than(stopping.deadline);
         }

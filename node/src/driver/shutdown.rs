@@ -8,9 +8,9 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Engine, Error, Time};
+use consensus_api::{Engine, Error, StopCause, Time};
 use futures::FutureExt;
-use replica::internal::{SHUT_DOWN, caught, panic_message};
+use replica::internal::{caught, panic_message};
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};
@@ -27,7 +27,13 @@ impl<E: Engine> Driver<E> {
                 .await
             {
                 Ok(Exit::Quiesced) => self.shrink().await,
-                Ok(Exit::Stopped) => break self.replica.stopped().unwrap_or(SHUT_DOWN).to_owned(),
+                Ok(Exit::Stopped) => {
+                    break self
+                        .replica
+                        .stopped()
+                        .cloned()
+                        .unwrap_or(StopCause::ShutDown);
+                }
                 Err(panic) => break self.fail(&*panic),
             }
         };
@@ -37,7 +43,7 @@ impl<E: Engine> Driver<E> {
     /// Fails the remaining requests, closes all parts, and then notifies the callers of `shutdown`.
     ///
     /// Nothing enforces deadlines any more, so every request must fail before the first wait.
-    async fn end(mut self: Box<Self>, cause: String) {
+    async fn end(mut self: Box<Self>, cause: StopCause) {
         if !mutated("node/shutdown-cancels-nothing") {
             self.worker.cancel();
         }
@@ -50,7 +56,7 @@ impl<E: Engine> Driver<E> {
             match request {
                 Request::Stop(done) => waiting.push(done),
                 request => request.refuse(Error::Stopped {
-                    cause: cause.as_str().into(),
+                    cause: cause.clone(),
                 }),
             }
         }
@@ -117,7 +123,7 @@ impl<E: Engine> Driver<E> {
 
     /// Stops the node after a panic. The replica may be inconsistent, but its requests can still be
     /// failed. Returns the stop cause, which may be an earlier cause.
-    fn fail(&mut self, panic: &(dyn Any + Send)) -> String {
+    fn fail(&mut self, panic: &(dyn Any + Send)) -> StopCause {
         let cause = format!(
             "a part of it panicked (storage, transport, clock or engine): {}",
             panic_message(panic)
@@ -125,7 +131,10 @@ impl<E: Engine> Driver<E> {
         let _ = caught(|| self.replica.stop(cause.clone()));
         let _ = caught(|| self.send_failures());
         let _ = caught(|| self.execute_actions(Time::ZERO));
-        let cause = self.replica.stopped().map_or(cause, str::to_owned);
+        let cause = self
+            .replica
+            .stopped()
+            .map_or(cause.into(), StopCause::clone);
         self.publisher.end(&cause);
         cause
     }

@@ -7,9 +7,10 @@
 use std::time::Duration;
 
 use consensus_api::{
-    Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport,
+    Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, StopCause, Time,
+    Transport,
 };
-use replica::internal::{RUNTIME_GONE, StopCause, log_field};
+use replica::internal::log_field;
 use replica::{Replica, Status, Upgrade};
 use tokio::sync::watch;
 
@@ -239,7 +240,11 @@ impl StatusPublisher {
     }
 
     /// Publishes the final status of a node that stops.
-    pub(crate) fn publish_end<E: Engine, P, R>(&self, replica: &Replica<E, P, R>, cause: &str) {
+    pub(crate) fn publish_end<E: Engine, P, R>(
+        &self,
+        replica: &Replica<E, P, R>,
+        cause: &StopCause,
+    ) {
         self.channel
             .set(stopped_status(status_of(replica, Vec::new()), cause));
         log_end(replica.identity().node, cause);
@@ -247,7 +252,7 @@ impl StatusPublisher {
 
     /// Adds the stop cause to the last published status, unless it has a cause. Use it when the
     /// replica cannot be read.
-    pub(crate) fn end(&self, cause: &str) {
+    pub(crate) fn end(&self, cause: &StopCause) {
         self.channel.end(cause);
     }
 }
@@ -263,7 +268,7 @@ impl StatusChannel {
         self.status.send_replace(status);
     }
 
-    fn end(&self, cause: &str) {
+    fn end(&self, cause: &StopCause) {
         let is_first_stop = self.status.send_if_modified(|status| {
             let is_first_stop = status.stopped.is_none();
             if is_first_stop {
@@ -281,12 +286,12 @@ impl StatusChannel {
 impl Drop for StatusChannel {
     /// Publishes a stop cause for a task that was dropped before it could do so.
     fn drop(&mut self) {
-        self.end(RUNTIME_GONE);
+        self.end(&StopCause::RuntimeGone);
     }
 }
 
 /// Returns the status of a stopped node, which does not lead and has no connections.
-fn stopped_status(status: Status, cause: &str) -> Status {
+fn stopped_status(status: Status, cause: &StopCause) -> Status {
     let role = match status.role {
         Role::Peer | Role::Learner => status.role,
         _ => Role::Follower,
@@ -294,7 +299,7 @@ fn stopped_status(status: Status, cause: &str) -> Status {
     let leader = status.leader.filter(|leader| *leader != status.node);
     let peers = Vec::new();
     let connections = Vec::new();
-    let stopped = Some(cause.into());
+    let stopped = Some(cause.clone());
     Status {
         role,
         leader,
@@ -305,13 +310,13 @@ fn stopped_status(status: Status, cause: &str) -> Status {
     }
 }
 
-fn log_end(node: NodeId, cause: &str) {
+fn log_end(node: NodeId, cause: &StopCause) {
     let node = log_field(node);
-    match StopCause::from_text(cause) {
+    match cause {
         StopCause::ShutDown => {}
         // This is normal for a process that exits without a shutdown.
         StopCause::RuntimeGone => tracing::info!(node, "the node stops: {cause}"),
-        StopCause::Failure(_) => tracing::error!(node, "the node stops: {cause}"),
+        _ => tracing::error!(node, "the node stops: {cause}"),
     }
 }
 
@@ -339,6 +344,7 @@ pub(crate) fn status_of<E: Engine, P, R>(
         refused_stores: replica.refused_stores(),
         removed: replica.removal(),
         warnings: replica.warnings().to_vec(),
+        snapshot_failure: replica.snapshot_failure().map(str::to_owned),
         stopped: None,
     }
 }

@@ -197,9 +197,9 @@ impl<S: StateMachine, D> Node<S, D> {
             admin_request: Box::new(admin_request),
             response,
         })?;
-        receiver.await.unwrap_or(Err(Error::OutcomeUnknown {
-            reason: NODE_STOPPED,
-        }))
+        receiver
+            .await
+            .unwrap_or(Err(Error::outcome_unknown(NODE_STOPPED)))
     }
 }
 
@@ -276,7 +276,7 @@ mod tests {
                 None => break,
             }
         }
-        publisher.end("the disk panicked");
+        publisher.end(&"the disk panicked".into());
         response
             .now_or_never()
             .expect("the node has ended")

@@ -6,7 +6,7 @@ use std::convert::identity;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::{Explain, Explanation, LostResponse};
+use consensus_api::internal::{Explain, Explanation, RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE};
 use consensus_api::{Error, Index, Payload, StateMachine};
 use futures::FutureExt;
 use replica::internal::{
@@ -127,10 +127,9 @@ impl Explain for KeyedError {
     }
 }
 
-/// The cause of a retry that gets no response.
-const NOT_CACHED: LostResponse = LostResponse::Other(
-    "the command was applied, but its response is no longer cached, or could not be cached",
-);
+/// The error of a retry that gets no response.
+const NOT_CACHED: Error =
+    Error::response_lost("its response is no longer cached, or could not be cached");
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Proposes a command that is applied at most once for `key`. A retry gets the response of the
@@ -220,20 +219,17 @@ impl<S: StateMachine, D> Node<S, D> {
 fn to_response<R: Payload>(
     reply: Result<(Index, KeyedReply), Error>,
 ) -> Result<KeyedResponse<R>, KeyedError> {
-    let lost = |cause: LostResponse| Error::OutcomeUnknown {
-        reason: cause.to_text(),
-    };
     let (index, reply) = reply?;
     let (response, is_replayed) = match reply {
-        KeyedReply::Applied(response) => (response.ok_or(LostResponse::Unavailable), false),
+        KeyedReply::Applied(response) => (response.ok_or(RESPONSE_UNAVAILABLE), false),
         KeyedReply::Replayed(response) => (response.ok_or(NOT_CACHED), true),
         KeyedReply::KeyReused => return Err(KeyedError::KeyReused),
         KeyedReply::TooManyKeys => return Err(KeyedError::TooManyKeys),
         KeyedReply::Refused(reason) => return Err(refused(reason).into()),
     };
-    let response = R::decode(response.map_err(lost)?);
+    let response = R::decode(response?);
     Ok(KeyedResponse {
-        response: response.map_err(|_| lost(LostResponse::Undecodable))?,
+        response: response.map_err(|_| RESPONSE_UNDECODABLE)?,
         index,
         is_replayed,
     })

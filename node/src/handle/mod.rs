@@ -384,9 +384,9 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As for [`read`](Self::read). A read at [`ReadLevel::AtLeast`] also fails with
-    /// [`Error::NoLeader`] if its entry does not arrive in time. So does a read at
-    /// [`ReadLevel::Stale`] if the state may be too old and there is no leader within
-    /// `election_timeout_max`.
+    /// [`Error::IndexNotReached`] if its entry is not committed in time. A read at
+    /// [`ReadLevel::Stale`] fails with [`Error::NoLeader`] if the state may be too old and there is
+    /// no leader within `election_timeout_max`.
     pub fn read_at<A, F>(
         &self,
         level: ReadLevel,
@@ -519,9 +519,7 @@ pub(crate) struct Encoded {
 fn write_result<A>(response: Result<WriteResponse<A>, RecvError>) -> Result<(Index, A), Error> {
     match response {
         Ok(response) => response.receive(),
-        Err(_) => Err(Error::OutcomeUnknown {
-            reason: NODE_STOPPED,
-        }),
+        Err(_) => Err(Error::outcome_unknown(NODE_STOPPED)),
     }
 }
 

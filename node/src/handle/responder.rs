@@ -66,13 +66,13 @@ impl Responder {
         let is_expired = |ticket: &ProposalTicket| ticket.deadline <= now;
         if let Some(ticket) = self.unfinished.take_if(|ticket| is_expired(ticket)) {
             self.unwanted = ticket.responses_left();
-            ticket.fail(Error::OutcomeUnknown { reason }, self.timer.alone());
+            ticket.fail(Error::outcome_unknown(reason), self.timer.alone());
         }
         while let Some(ticket) = self
             .tickets
             .take_expired(is_expired, ProposalTicket::responses_left)
         {
-            ticket.fail(Error::OutcomeUnknown { reason }, self.timer.alone());
+            ticket.fail(Error::outcome_unknown(reason), self.timer.alone());
         }
         self.unfinished
             .as_ref()

@@ -13,10 +13,10 @@ use consensus_api::internal::PayloadSchema;
 use consensus_api::internal::database::LastError;
 use consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
-    SnapshotStorage, StateMachine, Time, Timing,
+    SnapshotStorage, StateMachine, StopCause, Time, Timing,
 };
 use futures::future::{Either, select};
-use replica::internal::{Marker, RUNTIME_GONE, SharedOrigin};
+use replica::internal::{Marker, SharedOrigin};
 use replica::{NodeConfig, Status};
 use tokio::sync::mpsc::{UnboundedSender, WeakSender};
 use tokio::sync::oneshot;
@@ -290,7 +290,7 @@ impl NodeShared {
     pub(crate) fn stopped(&self) -> Error {
         let cause = self.status.read(|status| status.stopped.clone());
         Error::Stopped {
-            cause: cause.unwrap_or_else(|| RUNTIME_GONE.into()),
+            cause: cause.unwrap_or(StopCause::RuntimeGone),
         }
     }
 }

@@ -62,9 +62,7 @@ impl SessionWaiter {
         let (sender, receiver) = oneshot::channel();
         let send = move |written: WriteResult<SessionAnswer>, completion: Completion<'_>| {
             let result = written.and_then(|(index, response)| {
-                caught(|| (index, keep(response))).or(Err(Error::OutcomeUnknown {
-                    reason: KEEP_PANICKED,
-                }))
+                caught(|| (index, keep(response))).or(Err(Error::outcome_unknown(KEEP_PANICKED)))
             });
             // If the client has stopped waiting, the result is dropped here, which may panic too.
             let _ = caught(|| drop(sender.send(completion.with(result))));

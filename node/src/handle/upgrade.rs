@@ -44,7 +44,7 @@ impl<S: StateMachine, D> Node<S, D> {
         if shared.is_agreed(version) {
             Ok(())
         } else {
-            Err(Error::OutcomeUnknown { reason: NOT_AGREED })
+            Err(Error::outcome_unknown(NOT_AGREED))
         }
     }
 }

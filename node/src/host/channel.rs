@@ -6,8 +6,8 @@ use std::fmt;
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError,
-    TransportEvent,
+    Frame, GroupId, GroupProblem, Identity, Lane, NodeId, SendError, StartError, Transport,
+    TransportError, TransportEvent,
 };
 
 use crate::host::Host;
@@ -25,14 +25,14 @@ impl<D, E> Host<D, E> {
     pub fn channel(&self, number: impl Into<GroupId>) -> Result<HostChannel, StartError> {
         let group = number.into();
         if group == GroupId::ZERO {
-            let problem = "cannot be a channel; choose another number".to_owned();
+            let problem = GroupProblem::ReservedNumber;
             return Err(StartError::Group { group, problem });
         }
         let registration =
             GroupRegistration::new(&self.inner.state.shared, group, Mailbox::default());
         registration
             .map(HostChannel)
-            .map_err(|error| error.to_start_error(group))
+            .map_err(|problem| StartError::Group { group, problem })
     }
 }
 

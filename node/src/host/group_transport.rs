@@ -12,10 +12,9 @@ use std::task::{Context, Poll};
 use consensus_api::health::Findings;
 use consensus_api::internal::lock;
 use consensus_api::{
-    Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
-    TransportError, TransportEvent,
+    Frame, GroupId, GroupProblem, Identity, Lane, NodeId, PeerConnection, SendError, StoreId,
+    Transport, TransportError, TransportEvent,
 };
-use replica::internal::StopCause;
 
 use crate::host::bundle::{self, OVERHEAD_BYTES};
 use crate::host::link::GROUPS_MAX;
@@ -39,33 +38,24 @@ pub(crate) struct GroupRegistration {
     pub(crate) transport: GroupTransport,
 }
 
-/// Why a host does not accept a further group or channel.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum RegistrationError {
-    /// The host has stopped.
-    HostStopped(StopCause),
-    /// The host has as many groups as it can have.
-    TooManyGroups,
-    /// Another replica or channel of the host has the group's number.
-    InUse,
-}
-
 impl GroupRegistration {
     /// Registers `mailbox` for `group`.
     pub(crate) fn new(
         shared: &Arc<HostShared>,
         group: GroupId,
         mailbox: Mailbox,
-    ) -> Result<Self, RegistrationError> {
+    ) -> Result<Self, GroupProblem> {
         let mut mailboxes = lock(&shared.mailboxes);
         if let Some(cause) = shared.stopped.get() {
-            return Err(RegistrationError::HostStopped(cause.clone()));
+            return Err(GroupProblem::HostStopped(cause.clone()));
         }
         if mailboxes.len() >= GROUPS_MAX {
-            return Err(RegistrationError::TooManyGroups);
+            return Err(GroupProblem::TooManyGroups {
+                groups_max: GROUPS_MAX,
+            });
         }
         let Entry::Vacant(vacant) = mailboxes.entry(group) else {
-            return Err(RegistrationError::InUse);
+            return Err(GroupProblem::InUse);
         };
         let mailbox = vacant.insert(Arc::new(mailbox)).clone();
         Ok(Self {

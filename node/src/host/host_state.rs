@@ -9,8 +9,9 @@ use std::task::{Context, Poll};
 
 use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
+use consensus_api::StopCause;
 use consensus_api::internal::lock;
-use replica::internal::{StopCause, Warnings};
+use replica::internal::Warnings;
 
 /// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {
@@ -70,7 +71,7 @@ impl HostState {
         let mailboxes = lock(&self.shared.mailboxes);
         let is_first = self.shared.stopped.set(cause.clone()).is_ok();
         drop(mailboxes);
-        if is_first && let StopCause::Failure(message) = cause {
+        if is_first && let StopCause::Failed(message) = cause {
             tracing::error!("the host stops: {message}");
         }
         self.shared.wake_task();

@@ -20,9 +20,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::internal::lock;
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Engine, Generation, GroupId, Membership, PeerConnection, Role, Time};
+use consensus_api::{
+    Engine, Generation, GroupId, Membership, PeerConnection, Role, StopCause, Time,
+};
 use replica::Replica;
-use replica::internal::{Activity, StopCause};
+use replica::internal::Activity;
 
 use crate::host::conditions::GroupConditions;
 use crate::host::group_setup::GroupSetup;
@@ -174,7 +176,7 @@ impl HostedGroup {
             && let Some(cause) = stopped.get()
             && *cause != StopCause::ShutDown
         {
-            replica.stop(cause.as_text().to_owned());
+            replica.stop(cause.clone());
         }
         notices.has(Notices::STOP)
     }

@@ -29,11 +29,10 @@ use std::sync::{Arc, Mutex};
 use consensus_api::internal::lock;
 use consensus_api::{
     Clock, ClusterName, Error, Generation, GroupId, Identity, Index, LogStorage, NodeId,
-    PeerConnection, Prng, StartError, StorageError, StoreId,
+    PeerConnection, Prng, StartError, StopCause, StorageError, StoreId,
 };
 use futures::future::{Either, select};
 use replica::NodeConfig;
-use replica::internal::StopCause;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -105,7 +104,7 @@ pub struct HostStatus {
     /// own warnings.
     pub warnings: Vec<String>,
     /// The cause of the host's stop. It is set as soon as the host begins to stop.
-    pub stopped: Option<Arc<str>>,
+    pub stopped: Option<StopCause>,
 }
 
 impl<D, E> Host<D, E> {
@@ -163,7 +162,7 @@ impl<D, E> Host<D, E> {
     #[doc(hidden)]
     pub fn has_entries(&self, group: GroupId) -> Result<bool, StartError> {
         let _registration = GroupRegistration::new(self.shared(), group, Mailbox::default())
-            .map_err(|error| error.to_start_error(group))?;
+            .map_err(|problem| StartError::Group { group, problem })?;
         let mut log = lock(&self.inner.state.storage)
             .as_mut()
             .ok_or(StorageError::Poisoned)?
@@ -189,7 +188,7 @@ impl<D, E> Host<D, E> {
                 .with_transport(|transport| transport.peers())
                 .unwrap_or_default(),
             warnings: self.inner.state.warnings(),
-            stopped: stopped.get().map(|cause| cause.as_text().into()),
+            stopped: stopped.get().cloned(),
         }
     }
 
@@ -252,9 +251,9 @@ impl<D, E> Host<D, E> {
                     mailbox.wake();
                     departure.await;
                 }
-                (Err(error), _) => {
+                (Err(problem), _) => {
                     return Err(Error::Refused {
-                        reason: error.to_start_error(group).to_string(),
+                        reason: StartError::Group { group, problem }.to_string(),
                     });
                 }
             }
@@ -264,8 +263,8 @@ impl<D, E> Host<D, E> {
             .map(|storage| storage.remove(group));
         drop(registration);
         let removed = removal.ok_or_else(|| self.stopped())?.await;
-        removed.map_err(|_| Error::OutcomeUnknown {
-            reason: "the host's storage has failed or is closed, as its status says",
+        removed.map_err(|_| {
+            Error::outcome_unknown("the host's storage has failed or is closed, as its status says")
         })
     }
 
@@ -300,7 +299,7 @@ impl<D, E> Host<D, E> {
             .get()
             .unwrap_or(&StopCause::RuntimeGone);
         Error::Stopped {
-            cause: cause.as_text().into(),
+            cause: cause.clone(),
         }
     }
 }

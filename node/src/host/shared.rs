@@ -14,9 +14,8 @@ use std::time::Duration;
 
 use consensus_api::internal::lock;
 use consensus_api::{
-    Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, Time, Timing, Transport,
+    Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, StopCause, Time, Timing, Transport,
 };
-use replica::internal::StopCause;
 use tokio::sync::Notify;
 
 use crate::handle::host_budget::HostBudget;

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use consensus_api::internal::lock;
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Frame, GroupId, NodeId, Time, TransportEvent};
+use consensus_api::{Frame, GroupId, NodeId, StopCause, Time, TransportEvent};
 use futures::FutureExt;
-use replica::internal::{StopCause, panic_message};
+use replica::internal::panic_message;
 use tokio::sync::{oneshot, watch};
 
 use crate::host::bundle::{self, Item, Items};
@@ -84,7 +84,7 @@ impl Task {
                 "a part of its host panicked (storage, transport or clock): {}",
                 panic_message(&*panic)
             );
-            state.stop(StopCause::Failure(message.into()));
+            state.stop(StopCause::Failed(message.into()));
             self.stop_all();
             poll_fn(|_| state.poll_end(&Context::from_waker(&waker))).await;
         }
@@ -388,7 +388,7 @@ impl Task {
         if let Some(Err(error)) = result
             && state.shared.stopped.get().is_none()
         {
-            state.stop(StopCause::Failure(
+            state.stop(StopCause::Failed(
                 format!("the log could not be written: {error}").into(),
             ));
             self.stop_all();

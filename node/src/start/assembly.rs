@@ -198,6 +198,6 @@ fn copy_pools(host: Option<&Pools>, runtime: &Handle) -> CopyPools {
 fn no_thread(_: std::io::Error) -> StartError {
     StartError::Options {
         field: "apply_on",
-        problem: "is not `Inline`, so the state machine needs a thread, and no thread can be spawned; raise the system's limit or apply inline",
+        problem: "is not `Inline`, so the state machine needs a thread, and no thread can be spawned; raise the system's limit or apply inline".into(),
     }
 }

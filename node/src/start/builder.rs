@@ -295,7 +295,7 @@ pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membersh
 pub(crate) fn random_u64() -> Result<u64, StartError> {
     getrandom::u64().map_err(|_| StartError::Options {
         field: "seed",
-        problem: "must be given, because the system has no source of randomness",
+        problem: "must be given, because the system has no source of randomness".into(),
     })
 }
 

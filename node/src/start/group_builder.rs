@@ -9,7 +9,9 @@ use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
 use consensus_api::internal::{Lineage, lock};
-use consensus_api::{Engine, GroupId, NodeId, StartError, StateMachine, StorageError};
+use consensus_api::{
+    Engine, GroupId, GroupProblem, NodeId, StartError, StateMachine, StorageError,
+};
 use replica::NodeConfig;
 
 use crate::handle::Node;
@@ -169,7 +171,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             let problem = "or an election timeout differs from the host's; all groups share the host heartbeats, so use the same values here and in `group_config`";
             return Err(StartError::Options {
                 field: "heartbeat",
-                problem,
+                problem: problem.into(),
             });
         }
         // Validate before the group's log is created.
@@ -183,7 +185,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             check_members(node, &members)?;
         }
         let mut registration = GroupRegistration::new(shared, group, Mailbox::for_replica())
-            .map_err(|error| error.to_start_error(group))?;
+            .map_err(|problem| StartError::Group { group, problem })?;
         registration.transport.is_detached = is_detached;
         let log_number = replacement_log.unwrap_or(group);
         let log = lock(&inner.state.storage)
@@ -233,7 +235,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             .await
             .map_err(|failure| StartError::Group {
                 group,
-                problem: failure.0,
+                problem: GroupProblem::Failed(failure.0),
             })?
     }
 }

@@ -165,7 +165,7 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         let problem = "is a choice that cannot name its engine before a node starts; name one with `.engine::<E>()`";
         let engine = E::name(self.storage.engine()?.as_deref()).ok_or(StartError::Options {
             field: "engine",
-            problem,
+            problem: problem.into(),
         })?;
         let inner = start(
             self.setup,

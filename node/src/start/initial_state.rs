@@ -6,7 +6,7 @@
 //! and the membership as of that entry.
 
 use consensus_api::{
-    Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
+    Engine, Failure, GroupId, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
 };
 use replica::internal::{AnyApplier, ClusterContinuation};
 use replica::{ApplyWork, Replica};
@@ -53,7 +53,7 @@ pub(super) fn save_initial_state<E: Engine, P, R>(
     match replica.stopped() {
         Some(cause) => Err(StartError::Log {
             node,
-            problem: cause.to_owned(),
+            problem: cause.to_string(),
         }),
         None => Ok(()),
     }
@@ -111,8 +111,15 @@ pub(super) fn recover_applier(
                     mark.index
                 )
             };
-            restore(&mut applier, snapshots, mark, fallback)
-                .map_err(|failure| refuse(node, problem(failure)))?
+            let restored = restore(&mut applier, snapshots, mark, fallback);
+            restored.map_err(|failure| match applier.incompatibility() {
+                Some(cause) => StartError::Incompatible {
+                    node,
+                    group: GroupId::ZERO,
+                    cause: cause.clone(),
+                },
+                None => refuse(node, problem(failure)),
+            })?
         }
         _ => 0,
     };

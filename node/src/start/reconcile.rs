@@ -101,7 +101,7 @@ impl Reconciliation {
                 lacks_entries(database.directory(), self.snapshot),
             ));
         }
-        replica.note(format!(
+        replica.warn(format!(
             "the database in {} ends at entry {applied}, before its checkpoint of entry {}; it is replaced with a copy from another member",
             database.directory().display(),
             self.snapshot

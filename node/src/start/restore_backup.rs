@@ -252,7 +252,7 @@ fn check<S: StateMachine>(backup: &Source, applier: &Applier<S>) -> Result<(), B
     let supported = ClusterVersion::supported(applier.machine().machine_version());
     supported
         .check(info.version, "the backup")
-        .map_err(|failure| state_error::<S>(info, failure))
+        .map_err(|cause| state_error::<S>(info, cause.into()))
 }
 
 fn state_error<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {

@@ -17,7 +17,7 @@ use std::{mem, thread};
 use consensus_api::internal::Cancellation;
 use consensus_api::{
     ChangePosition, Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark,
-    SnapshotStorage, StorageError,
+    SnapshotStorage, StopCause, StorageError,
 };
 use futures::channel::mpsc::UnboundedSender;
 use replica::internal::{
@@ -69,7 +69,7 @@ pub(crate) enum Feedback {
     /// A snapshot of this node's state is durable, or could not be written.
     SnapshotTaken(Result<SnapshotMark, String>),
     /// The worker cannot continue, so the node stops.
-    Failed(Failure),
+    Failed(StopCause),
     /// The state machine has failed at this position, so the node stops.
     FailedAt(ChangePosition, Failure),
 }
@@ -164,7 +164,7 @@ impl Worker {
         };
         let mut reports = Vec::new();
         if let Err(failure) = worker.report_due_proposals(&mut reports) {
-            reports.push(Feedback::Failed(failure));
+            reports.push(Feedback::Failed(failure.into()));
         }
         reports.extend(worker.applier.take_statistics().map(Feedback::Statistics));
         for report in reports {
@@ -255,10 +255,13 @@ impl Worker {
             }
             Err(failure) => {
                 self.failed = true;
-                feedback.push(match self.applier.failed_at() {
-                    Some(position) => Feedback::FailedAt(position, failure),
-                    None => Feedback::Failed(failure),
-                });
+                feedback.push(
+                    match (self.applier.failed_at(), self.applier.incompatibility()) {
+                        (Some(position), _) => Feedback::FailedAt(position, failure),
+                        (None, Some(cause)) => Feedback::Failed(cause.clone().into()),
+                        (None, None) => Feedback::Failed(failure.into()),
+                    },
+                );
             }
         }
     }
@@ -434,7 +437,7 @@ impl Worker {
                 }
                 // The log keeps growing until a later attempt succeeds.
                 Err(SnapshotError::Refused(cause)) => Feedback::SnapshotTaken(Err(cause)),
-                Err(SnapshotError::Panicked(failure)) => Feedback::Failed(failure),
+                Err(SnapshotError::Panicked(failure)) => Feedback::Failed(failure.into()),
             };
             drop(snapshots);
             // The node may have stopped meanwhile.

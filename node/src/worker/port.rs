@@ -9,7 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
 use consensus_api::internal::Cancellation;
-use consensus_api::{Failure, NodeId};
+use consensus_api::{NodeId, StopCause};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use replica::internal::caught;
 use replica::{ApplyOn, ApplyWork};
@@ -222,7 +222,7 @@ impl WorkerPort {
                 let cause = format!(
                     "a snapshot cannot be restored, because no thread can be spawned for it: {error}"
                 );
-                feedback.push(Feedback::Failed(Failure(cause)));
+                feedback.push(Feedback::Failed(cause.into()));
                 return true;
             }
             // Running slow work on the node's task is better than stopping the node.
@@ -379,7 +379,7 @@ fn restores<P>(works: &[ApplyWork<P>]) -> bool {
 }
 
 fn panicked(message: String) -> Feedback {
-    Feedback::Failed(Failure(format!(
+    Feedback::Failed(StopCause::from(format!(
         "the thread of its state machine panicked: {message}"
     )))
 }

@@ -77,24 +77,24 @@ pub(crate) fn check(
     if (is_same_file && is_same_volume) || is_moved || recorded.store != store {
         return Ok(());
     }
-    let foreign = |field, found: u128, expected: u128, remedy| StorageError::Foreign {
+    let moved = |property, recorded, current, remedy| StorageError::Moved {
         path: directory.path().to_owned(),
-        field,
-        found: found.to_string(),
-        expected: expected.to_string(),
+        property,
+        recorded,
+        current,
         remedy,
     };
     if is_same_file {
         let found = recorded.volume.unwrap_or_default().into();
         let expected = volume.number.unwrap_or_default().into();
-        return Err(foreign("volume", found, expected, SNAPSHOT_REMEDY.as_str()));
+        return Err(moved("volume", found, expected, SNAPSHOT_REMEDY.as_str()));
     }
     let remedy = if volume.renumbers {
         RENUMBERED_REMEDY.as_str()
     } else {
         COPY_REMEDY.as_str()
     };
-    Err(foreign(
+    Err(moved(
         "file number",
         recorded.number,
         number.unwrap_or_default(),

@@ -172,6 +172,7 @@ impl Verifier {
                 file: path.clone(),
                 offset,
                 problem,
+                remedy: None,
             },
             offset,
         };

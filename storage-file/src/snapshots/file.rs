@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use consensus_api::CorruptionRemedy;
 use consensus_api::internal::mutation::mutated;
-use consensus_api::internal::{Corruption, CorruptionRemedy};
 use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
 use durable::internal::SYNC_BYTES;
 
@@ -336,15 +336,11 @@ fn read_block(
 }
 
 fn damaged(file: PathBuf, offset: u64, fault: &str) -> StorageError {
-    let problem = Corruption {
-        fault,
-        remedy: Some(CorruptionRemedy::ReplaceSnapshot),
-    }
-    .to_text();
     StorageError::Corrupt {
         file,
         offset,
-        problem,
+        problem: fault.to_owned(),
+        remedy: Some(CorruptionRemedy::ReplaceSnapshot),
     }
 }
 

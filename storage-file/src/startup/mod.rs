@@ -10,7 +10,6 @@ use consensus_api::{Identity, Recovered, StorageError};
 use self::validation::Validated;
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
-use crate::legacy::DirectoryOfHost;
 use crate::recovery::{LastSegment, RecoveredLog};
 use crate::snapshots;
 use crate::write::spare;
@@ -38,10 +37,9 @@ pub(crate) fn attach(
         warnings,
     } = recovery;
     if logs.is_shared() && !allows_groups {
-        return Err(DirectoryOfHost {
+        return Err(StorageError::DirectoryOfHost {
             path: directory.path().to_owned(),
-        }
-        .into_error());
+        });
     }
     resync_tail(&*directory, &last)?;
     // Keep the first spare (a preallocated, unused segment file) if it has the configured size.

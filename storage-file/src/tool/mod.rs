@@ -178,11 +178,17 @@ fn is_broken_pipe(error: &StartError) -> bool {
 
 /// Returns whether `error` rejects the directory's content, as opposed to a failure to read it.
 const fn is_rejection(error: &StartError) -> bool {
-    use StorageError::{Corrupt, Foreign, Version};
+    use StorageError::{Corrupt, DirectoryOfHost, Foreign, Moved, Version};
     matches!(
         error,
         StartError::Log { .. }
-            | StartError::Storage(Corrupt { .. } | Foreign { .. } | Version { .. })
+            | StartError::Storage(
+                Corrupt { .. }
+                    | DirectoryOfHost { .. }
+                    | Foreign { .. }
+                    | Moved { .. }
+                    | Version { .. }
+            )
     )
 }
 

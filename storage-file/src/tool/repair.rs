@@ -139,7 +139,7 @@ fn accept_moved(path: &Path) -> Result<RepairOutcome, StorageError> {
         Ok(()) => Ok(RepairOutcome::Unchanged(format!(
             "Nothing was done: the log of {name} was not copied or moved."
         ))),
-        Err(StorageError::Foreign { .. }) => {
+        Err(StorageError::Moved { .. }) => {
             copy_guard::renew(directory, owner.store)?;
             Ok(RepairOutcome::Changed(format!(
                 "Done: {} is now the directory of {name}. Start the node as usual.\n\

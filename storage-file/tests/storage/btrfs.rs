@@ -78,8 +78,8 @@ fn btrfs_rollback_is_rejected() {
     assert!(
         matches!(
             refused,
-            StorageError::Foreign {
-                field: "volume",
+            StorageError::Moved {
+                property: "volume",
                 ..
             }
         ),

@@ -62,6 +62,7 @@ fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Outcome {
             file,
             offset,
             problem,
+            ..
         }) => {
             assert!(!problem.is_empty());
             assert!(files(copy) == before, "a refused log is not changed");

@@ -324,7 +324,9 @@ fn read(disk: &SimulatedDisk) -> Outcome {
         Err(
             StorageError::Corrupt { .. }
             | StorageError::Version { .. }
-            | StorageError::Foreign { .. },
+            | StorageError::Foreign { .. }
+            | StorageError::Moved { .. }
+            | StorageError::DirectoryOfHost { .. },
         ) => {
             assert!(files(disk) == before, "a rejected log must be unchanged");
             return Outcome::Refused;
@@ -358,7 +360,9 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
         Err(
             StorageError::Corrupt { .. }
             | StorageError::Version { .. }
-            | StorageError::Foreign { .. },
+            | StorageError::Foreign { .. }
+            | StorageError::Moved { .. }
+            | StorageError::DirectoryOfHost { .. },
         ) => {
             assert!(files(disk) == before, "a rejected log must be unchanged");
             return Outcome::Refused;

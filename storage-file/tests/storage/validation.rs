@@ -228,8 +228,8 @@ fn copied_directory_is_rejected_unless_accepted() {
     assert!(
         matches!(
             refused,
-            StorageError::Foreign {
-                field: "file number",
+            StorageError::Moved {
+                property: "file number",
                 ..
             }
         ),
@@ -307,8 +307,8 @@ fn restored_older_copy_on_simulated_disk_is_rejected() {
     assert!(
         matches!(
             refused,
-            StorageError::Foreign {
-                field: "file number",
+            StorageError::Moved {
+                property: "file number",
                 ..
             }
         ),
@@ -335,8 +335,8 @@ fn restored_file_system_snapshot_with_new_id_is_rejected() {
     assert!(
         matches!(
             refused,
-            StorageError::Foreign {
-                field: "volume",
+            StorageError::Moved {
+                property: "volume",
                 ..
             }
         ),

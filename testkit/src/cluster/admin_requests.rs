@@ -73,9 +73,7 @@ impl AdminRequests {
             .values_mut()
             .filter(|record| record.receiver == node && record.end.is_none());
         lost.for_each(|record| {
-            record.end = Some(Err(Error::OutcomeUnknown {
-                reason: "its node is gone",
-            }));
+            record.end = Some(Err(Error::outcome_unknown("its node is gone")));
         });
     }
 }

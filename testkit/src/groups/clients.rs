@@ -123,9 +123,7 @@ impl<E: Engine> Service<E> {
                 format!("node {} does not answer", process.id()),
             )],
         );
-        Err(Error::OutcomeUnknown {
-            reason: "the client gave up",
-        })
+        Err(Error::outcome_unknown("the client gave up"))
     }
 }
 

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupId, GroupStorage, StartError};
-use node::internal::RegistrationError;
+use consensus_api::{Engine, GroupId, GroupProblem, GroupStorage, StartError};
 use node::{Host, HostConfig, Node, NodeConfig, Status};
 use tokio::sync::watch;
 
@@ -159,9 +158,10 @@ impl<E: Engine> Service<E> {
         {
             Ok(replica) => drop(self.replicas.lock().insert(group, replica)),
             // The previous replica has not stopped yet. The cluster retries at its next poll.
-            Err(error)
-                if RegistrationError::from_start_error(&error)
-                    == Some(RegistrationError::InUse) => {}
+            Err(StartError::Group {
+                problem: GroupProblem::InUse,
+                ..
+            }) => {}
             Err(error) => return Err(error),
         }
         Ok(())

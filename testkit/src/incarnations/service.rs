@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupStorage};
-use node::internal::{Incompatibility, RegistrationError};
+use consensus_api::{Engine, GroupProblem, GroupStorage, Incompatibility, StartError, StopCause};
 use node::{Host, Node, NodeConfig};
 
 use super::Property;
@@ -123,7 +122,7 @@ impl<E: Engine> Service<E> {
         *self.slot.lock() = None;
         if placement.members.is_empty()
             && !placement.initial_values.is_empty()
-            && Incompatibility::find_in(&cause) == Some(Incompatibility::UnexpectedInitialState)
+            && cause == StopCause::from(Incompatibility::UnexpectedInitialState)
         {
             let mut world = self.world.lock();
             world.findings.count("given states refused");
@@ -164,9 +163,10 @@ impl<E: Engine> Service<E> {
         match started {
             Ok(node) => *self.slot.lock() = Some(Replica { node, incarnation }),
             // The previous replica has not ended yet.
-            Err(error)
-                if RegistrationError::from_start_error(&error)
-                    == Some(RegistrationError::InUse) => {}
+            Err(StartError::Group {
+                problem: GroupProblem::InUse,
+                ..
+            }) => {}
             Err(error) => self.exit_on_failure(&format!("cannot start its replica: {error}")),
         }
     }

@@ -10,8 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug, Display};
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, ChangePosition, LogTime, NodeId, StateMachine};
-use node::internal::Incompatibility;
+use consensus_api::{
+    ApplyContext, ChangePosition, Incompatibility, LogTime, NodeId, StartError, StateMachine,
+    StopCause,
+};
 
 use crate::encodings::is_same_payload;
 use crate::hosts::Findings;
@@ -111,15 +113,18 @@ impl History {
 
     /// Records that `replica` has stopped or cannot start. That is a violation, unless its earlier
     /// program has received a database.
-    pub(super) fn record_stop(&mut self, replica: Replica, cause: impl Display) {
-        let cause = cause.to_string();
+    pub(super) fn record_stop(
+        &mut self,
+        replica: Replica,
+        error: &(dyn std::error::Error + 'static),
+    ) {
         if replica.runs_earlier_program
-            && Incompatibility::find_in(&cause) == Some(Incompatibility::NeedsDiskState)
+            && incompatibility_in(error) == Some(&Incompatibility::NeedsDiskState)
         {
             self.outdated.extend(replica.node);
             self.count("databases sent to a program in memory");
         } else {
-            self.violate(cause);
+            self.violate(format!("{replica}: {error}"));
         }
     }
 
@@ -282,4 +287,19 @@ fn excerpts(texts: [String; 2]) -> [String; 2] {
             ellipsis(rest.next().is_some())
         )
     })
+}
+
+/// Returns the incompatibility because of which a node has stopped or cannot start.
+fn incompatibility_in<'a>(
+    error: &'a (dyn std::error::Error + 'static),
+) -> Option<&'a Incompatibility> {
+    if let Some(StartError::Incompatible { cause, .. }) = error.downcast_ref() {
+        return Some(cause);
+    }
+    match error.downcast_ref() {
+        Some(consensus_api::Error::Stopped {
+            cause: StopCause::Incompatible(cause),
+        }) => Some(cause),
+        _ => None,
+    }
 }

@@ -85,8 +85,7 @@ impl<S: StateMachine> Member<S> {
         };
         if !self.recorder.drive.is_off() {
             let replica = self.recorder.replica;
-            self.history()
-                .record_stop(replica, format_args!("{replica}: {error}"));
+            self.history().record_stop(replica, &error);
         }
         self.process.exit(error);
     }

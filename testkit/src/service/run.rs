@@ -128,10 +128,7 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         let started = node::internal::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
         let started = started.unwrap_or_else(|panic| Err(panic.into()));
         ready(started.inspect_err(|error| {
-            shared
-                .history
-                .lock()
-                .record_stop(replica, format_args!("{replica} cannot start: {error}"));
+            shared.history.lock().record_stop(replica, &**error);
         }))
     };
     let mut drives = cluster.drives.clone().into_iter();

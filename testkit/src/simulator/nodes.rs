@@ -6,8 +6,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EngineStatus, Failure, Index, NodeId, Op, Role, StorageError, Time};
-use node::internal::Incompatibility;
+use consensus_api::{
+    Engine, EngineStatus, Failure, Incompatibility, Index, NodeId, Op, Role, StorageError, Time,
+};
 use node::low_level::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply,
 };
@@ -302,8 +303,9 @@ impl<E: Engine> Simulation<E> {
     /// agreed on a later version while the node was not a member. In that case the node is upgraded
     /// and restarted.
     fn machine_failed(&mut self, at: usize, property: &'static str, what: String) -> Checked {
+        let running = self.members[at].running.as_ref();
         if !matches!(
-            Incompatibility::find_in(&what),
+            running.and_then(|running| running.applier.erased().incompatibility()),
             Some(Incompatibility::OldStateMachine { .. })
         ) {
             return Err(Violation { property, what });

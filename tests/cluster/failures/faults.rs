@@ -39,7 +39,11 @@ pub(crate) async fn state_machine_panic_stops_node_with_cause<E: Engine>() {
         matches!(answer, Err(Error::OutcomeUnknown { .. })),
         "{answer:?}"
     );
-    let stopped = wait_until_stopped(&leader).await.stopped.unwrap();
+    let stopped = wait_until_stopped(&leader)
+        .await
+        .stopped
+        .unwrap()
+        .to_string();
     assert!(stopped.contains("the state machine panicked"), "{stopped}");
     let after = leader.propose(number(1)).await.unwrap_err();
     assert!(
@@ -162,7 +166,11 @@ pub(crate) async fn log_write_failure_stops_only_that_node<E: Engine>() {
     let (first, log, [other, _third]) = flaky_cluster::<E>().await;
     log.mode.store(FAIL, Ordering::SeqCst);
     let _ = first.propose(number(1)).await;
-    let stopped = wait_until_stopped(&first).await.stopped.unwrap();
+    let stopped = wait_until_stopped(&first)
+        .await
+        .stopped
+        .unwrap()
+        .to_string();
     assert!(stopped.contains("the disk is broken"), "{stopped}");
     // Proposals forwarded to the old leader may have an unknown outcome. Later proposals succeed.
     while other.propose(number(2)).await.is_err() {}

@@ -43,7 +43,11 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     host_3.shutdown().await;
 
     let (host_3, rolled_back) = start(3, "image");
-    let cause = wait_until_stopped(&rolled_back).await.stopped.unwrap();
+    let cause = wait_until_stopped(&rolled_back)
+        .await
+        .stopped
+        .unwrap()
+        .to_string();
     assert!(
         cause.contains("the disk of node 3 was rolled back") && cause.contains("node 1 has seen"),
         "{cause}"

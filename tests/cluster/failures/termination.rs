@@ -61,7 +61,11 @@ fn three_faulty_nodes<E: Engine>(
 }
 
 fn assert_stopped_with(status: &Status, fragment: &str) {
-    let stopped = status.stopped.as_deref().unwrap_or_default();
+    let stopped = status
+        .stopped
+        .as_ref()
+        .expect("the node has stopped")
+        .to_string();
     assert!(stopped.contains(fragment), "{fragment}? {stopped}");
     assert_ne!(
         status.role,

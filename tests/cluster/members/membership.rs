@@ -367,7 +367,7 @@ pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine
         begun.elapsed().as_millis()
     );
     assert!(
-        matches!(ended, Err(Error::OutcomeUnknown { reason }) if reason.contains("check the current members")),
+        matches!(ended, Err(Error::OutcomeUnknown { reason, .. }) if reason.contains("check the current members")),
         "{ended:?}"
     );
     assert_eq!(

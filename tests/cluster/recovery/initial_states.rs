@@ -198,13 +198,9 @@ pub(crate) async fn new_member_with_a_state_in_a_cluster_that_began_empty_stops<
     let joined = setup.start_node(4, Ledger(vec![7]));
     nodes[0].add_learner(4, "").await.unwrap();
     let status = wait_until_stopped(&joined).await;
-    assert!(
-        status
-            .stopped
-            .as_ref()
-            .unwrap()
-            .contains("start it with an empty state machine"),
-        "{status:?}"
+    assert_eq!(
+        status.stopped,
+        Some(quorate::runtime::Incompatibility::UnexpectedInitialState.into())
     );
     assert_eq!(status.applied, Index::ZERO);
     stop(nodes).await;

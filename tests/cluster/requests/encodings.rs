@@ -151,12 +151,17 @@ pub(crate) async fn unrestorable_state_is_reported_until_snapshot_succeeds<E: En
     node.propose(Command::StoreOmitted).await.unwrap();
     assert_refused(node.take_snapshot().await, "`skip_serializing_if`");
     let failed = status
-        .wait_for(|status| status.snapshot_failure().is_some())
+        .wait_for(|status| status.snapshot_failure.is_some())
         .await
         .unwrap()
         .clone();
     assert!(
-        failed.snapshot == Index::ZERO && failed.snapshot_failure().unwrap().contains("::Store`"),
+        failed.snapshot == Index::ZERO
+            && failed
+                .snapshot_failure
+                .as_ref()
+                .unwrap()
+                .contains("::Store`"),
         "{failed:?}"
     );
     node.propose(Command::Clear).await.unwrap();
@@ -166,6 +171,6 @@ pub(crate) async fn unrestorable_state_is_reported_until_snapshot_succeeds<E: En
         .await
         .unwrap()
         .clone();
-    assert_eq!(recovered.snapshot_failure(), None);
+    assert_eq!(recovered.snapshot_failure, None);
     node.shutdown().await;
 }

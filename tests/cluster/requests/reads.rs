@@ -61,10 +61,14 @@ pub(crate) async fn read_of_unreached_index_times_out<E: Engine>() {
     let config = NodeConfig::default().request_timeout(Duration::from_secs(2));
     let nodes = in_memory::<E>(&config);
     let (index, _) = nodes[0].propose_indexed(number(1)).await.unwrap();
+    let unreached = Index(index.0 + 1000);
     let never = nodes[0]
-        .read_at(ReadLevel::AtLeast(Index(index.0 + 1000)), |_| ())
+        .read_at(ReadLevel::AtLeast(unreached), |_| ())
         .await;
-    assert!(matches!(never, Err(Error::NoLeader { .. })), "{never:?}");
+    assert!(
+        matches!(never, Err(Error::IndexNotReached { index, .. }) if index == unreached),
+        "{never:?}"
+    );
 }
 
 /// A partitioned follower serves stale reads until its state is older than `max_lag`.

@@ -170,7 +170,9 @@ pub(crate) async fn database_error_stops_node_and_keeps_its_type<E: Engine>() {
         panic!()
     };
     assert!(
-        cause.contains("could not be applied: no storage space"),
+        cause
+            .to_string()
+            .contains("could not be applied: no storage space"),
         "{cause}"
     );
     let error = node.database_error().unwrap();

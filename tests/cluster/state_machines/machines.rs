@@ -235,7 +235,7 @@ pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
         add += 1;
         assert!(add < 10_000, "the difference is never found");
     }
-    let cause = nodes[1].status().stopped.unwrap();
+    let cause = nodes[1].status().stopped.unwrap().to_string();
     assert!(
         cause.contains("the state after entry") && cause.contains("that of a majority"),
         "{cause}"

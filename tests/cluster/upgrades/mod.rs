@@ -288,7 +288,9 @@ async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     let downgraded = version_0(&setup, 1);
     let cause = wait_until_stopped(&downgraded).await.stopped.unwrap();
     assert!(
-        cause.contains("this node runs version 0; start it with version 1 or a later one"),
+        cause
+            .to_string()
+            .contains("this node runs version 0; start it with version 1 or a later one"),
         "{cause}"
     );
     assert_eq!(

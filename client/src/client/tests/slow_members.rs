@@ -60,7 +60,7 @@ fn with_sick_leader(failures: [(Duration, Error); 3]) -> (Client<Sum>, [Arc<Memb
 
 /// Returns the failures of a stuck state machine, of a frozen process and of a restore.
 fn slow_failures() -> [(Duration, Error); 4] {
-    let unknown = Error::OutcomeUnknown { reason: "" };
+    let unknown = Error::outcome_unknown("");
     let lagging = |waited| (waited, Error::Lagging { waited });
     [
         (5 * SECOND, unknown.clone()),

@@ -191,7 +191,7 @@ impl std::error::Error for CheckError {}
 impl serde::ser::Error for CheckError {
     fn custom<T: fmt::Display>(message: T) -> Self {
         let mut message = message.to_string();
-        if crate::legacy::is_skipped_variant(&message) {
+        if is_skipped_variant(&message) {
             message.push_str(
                 ", because it has `skip` or `skip_serializing`; remove the attribute, or use another variant",
             );
@@ -204,4 +204,10 @@ impl serde::ser::Error for CheckError {
 #[cold]
 pub(crate) fn refusal(name: &str, reason: &dyn fmt::Display) -> String {
     format!("a value of `{name}` would not decode as it was encoded: {reason}")
+}
+
+/// Returns whether `message` is serde's error for an enum variant with the attribute `skip`. serde
+/// passes nothing but this text to a serializer.
+fn is_skipped_variant(message: &str) -> bool {
+    message.starts_with("the enum variant ") && message.ends_with(" cannot be serialized")
 }

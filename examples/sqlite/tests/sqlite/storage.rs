@@ -96,5 +96,5 @@ async fn damaged_page_stops_node_instead_of_rejecting_command() {
         .stopped
         .clone()
         .unwrap();
-    assert!(cause.contains("malformed"), "{cause}");
+    assert!(cause.to_string().contains("malformed"), "{cause}");
 }

@@ -148,7 +148,9 @@ pub(crate) fn unexpected_result(done: &Done) -> Status {
 /// a code that clients do not retry.
 pub(crate) fn from_admin_error(error: &Error) -> Status {
     match error {
-        Error::Refused { reason } => Status::failed_precondition(format!("etcdserver: {reason}")),
+        Error::Refused { reason } | Error::WouldLoseQuorum { problem: reason } => {
+            Status::failed_precondition(format!("etcdserver: {reason}"))
+        }
         other => from_node_error(other),
     }
 }

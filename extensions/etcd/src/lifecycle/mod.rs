@@ -130,7 +130,7 @@ impl Lifecycle {
             RecoveryMode::Strict
         };
         self.start_engine(mode, state, transport).map_err(|error| match &error {
-            StartError::Storage(StorageError::Foreign { .. }) if is_copy && mode != RecoveryMode::AcceptMoved => {
+            StartError::Storage(StorageError::Moved { .. }) if is_copy && mode != RecoveryMode::AcceptMoved => {
                 error.explain().with_further_remedy(
                     "--accept-moved-data does the same for one start. To bootstrap a new cluster from an older \
                      copy, give --force-new-cluster",

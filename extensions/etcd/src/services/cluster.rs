@@ -149,7 +149,7 @@ impl Cluster for MemberHandle {
             ));
         }
         self.node().promote(id).await.map_err(|error| match error {
-            Error::Refused { .. } => Status::failed_precondition(
+            Error::Refused { .. } | Error::WouldLoseQuorum { .. } => Status::failed_precondition(
                 "etcdserver: can only promote a learner member which is in sync with leader",
             ),
             other => from_node_error(&other),
@@ -209,7 +209,9 @@ impl MemberHandle {
     /// voters would have no quorum.
     fn removal_error(&self, id: NodeId, error: &Error) -> Status {
         let status = self.status().borrow();
-        if !matches!(error, Error::Refused { .. }) || !status.membership.is_voter(id) {
+        if !matches!(error, Error::Refused { .. } | Error::WouldLoseQuorum { .. })
+            || !status.membership.is_voter(id)
+        {
             return from_admin_error(error);
         }
         let voters = status.membership.voters();

@@ -79,7 +79,8 @@ impl RedisPorts {
         {
             return Err(quorate::StartError::Options {
                 field: "lease_drift_ppm",
-                problem: "is for engines with a leader, which may hold a lease; leave it out",
+                problem: "is for engines with a leader, which may hold a lease; leave it out"
+                    .into(),
             }
             .into());
         }

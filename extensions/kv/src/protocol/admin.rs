@@ -7,7 +7,6 @@
 use std::fmt::Write;
 
 use quorate::admin::Membership;
-use quorate::internal::ForcibleRefusal;
 use quorate::machine::Index;
 use quorate::runtime::ClusterId;
 use quorate::transport::ConnectionState;
@@ -95,9 +94,9 @@ pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
         AdminRequest::Promote { id } => node.promote(id).await,
         AdminRequest::Remove { id, force: true } => node.force_remove(id).await,
         AdminRequest::Remove { id, .. } => match node.remove(id).await {
-            Err(Error::Refused { reason }) if ForcibleRefusal::from_text(&reason).is_some() => {
+            Err(Error::WouldLoseQuorum { problem }) => {
                 return Reply::error(format!(
-                    "ERR {reason}: ADMIN REMOVE {id} FORCE, or quorate-kv admin remove {id} --force; it did not happen"
+                    "ERR {problem}; an operator can force it: ADMIN REMOVE {id} FORCE, or quorate-kv admin remove {id} --force; it did not happen"
                 ));
             }
             done => done,

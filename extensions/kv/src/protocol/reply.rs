@@ -216,13 +216,13 @@ impl Reply {
     }
 }
 
-/// Returns the explanation to append to a `NoLeader` error. Returns an empty string for other
-/// errors.
+/// Returns the explanation to append to an error that a missing leader may have caused. Returns an
+/// empty string for other errors.
 pub(crate) fn no_leader_suffix(
     error: &Error,
     why_no_leader: impl FnOnce() -> Option<String>,
 ) -> String {
-    let Error::NoLeader { removed: None, .. } = error else {
+    let (Error::NoLeader { removed: None, .. } | Error::IndexNotReached { .. }) = error else {
         return String::new();
     };
     let Some(reason) = why_no_leader() else {
@@ -314,9 +314,7 @@ mod tests {
             "CLUSTERDOWN"
         );
         assert_eq!(
-            first_word(Error::OutcomeUnknown {
-                reason: "the leader is gone"
-            }),
+            first_word(Error::outcome_unknown("the leader is gone")),
             "TIMEOUT"
         );
         assert_eq!(

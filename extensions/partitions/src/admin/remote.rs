@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::{ClientCredentials, ExtensionClient};
 use consensus_api::Error as ClientError;
+use consensus_api::internal::Explain;
 use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -137,9 +138,7 @@ impl RemoteHosts {
         &self,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        let timed_out = Err(ClientError::OutcomeUnknown {
-            reason: "the host has not responded",
-        });
+        let timed_out = Err(ClientError::outcome_unknown("the host has not responded"));
         unless(sleep(&self.clock, RESPONSE_TIMEOUT), call)
             .await
             .unwrap_or(timed_out)
@@ -150,7 +149,8 @@ impl RemoteHosts {
 fn cause_of(error: ClientError) -> String {
     match error {
         ClientError::Stopped { cause } => cause.to_string(),
-        ClientError::OutcomeUnknown { reason } => reason.to_owned(),
+        ClientError::OutcomeUnknown { reason, .. } => reason.to_owned(),
+        other if other.is_unreachable() => other.explain().cause,
         other => other.to_string(),
     }
 }

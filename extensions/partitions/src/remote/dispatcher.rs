@@ -275,7 +275,7 @@ impl Dispatcher {
             Some(Err(error)) => {
                 let kind = FailureKind::of(&error);
                 let error = match error {
-                    CallError::Stopped { cause } => Error::unavailable(&*cause),
+                    CallError::Stopped { cause } => Error::unavailable(cause.to_string()),
                     other => other.into(),
                 };
                 FailedAttempt { kind, error }

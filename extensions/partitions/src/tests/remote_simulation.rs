@@ -27,9 +27,7 @@ use crate::{Error, Key, KeyRange, RemoteConfig, RemotePartitions, Span};
 
 /// Interval at which services look for requests, and clients for responses.
 const POLL: Duration = Duration::from_millis(5);
-const BROKEN: CallError = CallError::OutcomeUnknown {
-    reason: "the connection broke",
-};
+const BROKEN: CallError = CallError::outcome_unknown("the connection broke");
 
 type Slot = Arc<Mutex<Option<Response>>>;
 type Queue = VecDeque<(Request, Slot)>;

@@ -172,7 +172,9 @@ fn of_command(error: &Error, why_no_leader: Option<String>) -> Exit {
 
 fn explain(error: &Error, why_no_leader: Option<String>) -> Explanation {
     match (error, why_no_leader) {
-        (Error::NoLeader { .. }, Some(reason)) => error.explain().with_remedy(reason),
+        (Error::NoLeader { .. } | Error::IndexNotReached { .. }, Some(reason)) => {
+            error.explain().with_remedy(reason)
+        }
         _ => error.explain(),
     }
 }

@@ -160,6 +160,7 @@ impl From<Error> for GatewayError {
             Error::NoLeader { .. } => (StatusCode::SERVICE_UNAVAILABLE, "no_leader"),
             Error::Busy { .. } => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
             Error::Lagging { .. } => (StatusCode::SERVICE_UNAVAILABLE, "lagging"),
+            Error::IndexNotReached { .. } => (StatusCode::SERVICE_UNAVAILABLE, "index_not_reached"),
             Error::Stopped { .. } => (StatusCode::SERVICE_UNAVAILABLE, "stopped"),
             Error::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
             Error::StorageFull => (StatusCode::INSUFFICIENT_STORAGE, "storage_full"),

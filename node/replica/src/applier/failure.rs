@@ -1,9 +1,9 @@
-//! The position at which the state machine has failed.
+//! Why applying has failed: the state machine has failed at a position, or the program is too old.
 //!
 //! The *applier* owns the state machine, and applies committed entries to it. The *agreed version*
 //! is the version that all members support, as the log records it.
 
-use consensus_api::{ApplyContext, ChangePosition, Failure, Index};
+use consensus_api::{ApplyContext, ChangePosition, Failure, Incompatibility, Index};
 
 use crate::applier::AnyApplier;
 use crate::cluster_version::ClusterVersion;
@@ -14,6 +14,30 @@ impl AnyApplier {
     /// other cause, such as a cancellation or a failed commit without a migration.
     pub fn failed_at(&self) -> Option<ChangePosition> {
         self.failed_at.filter(|_| !self.cancellation.is_cancelled())
+    }
+
+    /// Returns why this program cannot continue, after applying or restoring has returned a
+    /// [`Failure`]. Returns `None` for any other cause.
+    pub const fn incompatibility(&self) -> Option<&Incompatibility> {
+        self.incompatibility.as_ref()
+    }
+
+    /// Records `incompatibility`, and returns the failure that stops the node.
+    #[cold]
+    pub(super) fn refuse(&mut self, incompatibility: Incompatibility) -> Failure {
+        self.incompatibility = Some(incompatibility.clone());
+        incompatibility.into()
+    }
+
+    /// Fails unless this program supports the version `agreed`, which `recorded_in` records.
+    pub(super) fn check_supported(
+        &mut self,
+        agreed: ClusterVersion,
+        recorded_in: &str,
+    ) -> Result<(), Failure> {
+        self.supported_version
+            .check(agreed, recorded_in)
+            .map_err(|cause| self.refuse(cause))
     }
 
     /// Returns the position after the last applied command, or a later position.

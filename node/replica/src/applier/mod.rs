@@ -35,8 +35,8 @@ use bytes::Bytes;
 use consensus_api::internal::Cancellation;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index,
-    LogTime, Membership, SessionOp, SnapshotMark, StateMachine, Wire,
+    ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation,
+    Incompatibility, Index, LogTime, Membership, SessionOp, SnapshotMark, StateMachine, Wire,
 };
 
 use crate::applier::command_gap::{CommandGap, get_commands_end};
@@ -58,7 +58,6 @@ use crate::cluster_version::ClusterVersion;
 use crate::control_entry::Announcement;
 use crate::legacy::agreement::Agreement;
 use crate::legacy::reserved_sessions::InternalRequest;
-use crate::legacy::texts::{Incompatibility, is_blocking_panic};
 use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
@@ -115,6 +114,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     stored_digest: [u8; 16],
     /// The position at which the state machine has failed.
     failed_at: Option<ChangePosition>,
+    /// Why this program cannot apply an entry or restore a snapshot.
+    incompatibility: Option<Incompatibility>,
     /// Ends the applier's work once the node has stopped.
     cancellation: Cancellation,
     /// Set while an offline replay applies entries.
@@ -142,6 +143,7 @@ impl<S: StateMachine> AnyApplier<S> {
             machine_cluster: StateMachine::cluster_id(&machine),
             stored_digest: [0; 16],
             failed_at: None,
+            incompatibility: None,
             cancellation: Cancellation::default(),
             version: ClusterVersion::default(),
             supported_version: ClusterVersion::supported(machine.machine_version()),
@@ -347,8 +349,7 @@ impl AnyApplier {
         }: Agreement,
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<(), Failure> {
-        self.supported_version
-            .check(version, &format!("entry {}", at.index))?;
+        self.check_supported(version, &format!("entry {}", at.index))?;
         self.version = self.version.highest(version);
         if let Some(id) = cluster_id {
             self.origin.get_or_init(|| Origin { id, initial: None });
@@ -502,9 +503,7 @@ impl AnyApplier {
             }
             Lookup::Repeated(response) => Ok(SessionAnswer::Answered(response)),
             Lookup::AppliedUncached => Ok(SessionAnswer::CarriedOut),
-            Lookup::Acknowledged => Err(Error::OutcomeUnknown {
-                reason: ACKNOWLEDGED,
-            }),
+            Lookup::Acknowledged => Err(Error::outcome_unknown(ACKNOWLEDGED)),
             Lookup::Refused(reason) => Err(Error::Refused {
                 reason: reason.to_owned(),
             }),
@@ -652,8 +651,7 @@ impl AnyApplier {
         is_own_cluster: bool,
     ) -> Result<(), Failure> {
         let header = SnapshotHeader::read_from(from)?;
-        self.supported_version
-            .check(header.version, "the snapshot")?;
+        self.check_supported(header.version, "the snapshot")?;
         if is_own_cluster && let Some(origin) = header.origin {
             self.accept_origin(origin)?;
         }
@@ -679,7 +677,7 @@ impl AnyApplier {
             return self.restore_database(mark, &header, sessions, keys, from);
         }
         if header.is_on_disk {
-            return Err(Failure(Incompatibility::NeedsDiskState.to_text()));
+            return Err(self.refuse(Incompatibility::NeedsDiskState));
         }
         if !self.is_persisted(mark.index) {
             let machine = &mut self.machine;
@@ -782,7 +780,8 @@ pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Fa
 }
 
 fn panic_failure(message: &str) -> Failure {
-    let remedy = if is_blocking_panic(message) {
+    // The panic of tokio for code that blocks on a runtime thread carries nothing but this text.
+    let remedy = if message.contains("from within a runtime") {
         NEEDS_THREAD
     } else {
         ""

@@ -197,7 +197,7 @@ fn problems_in(status: &Status, now: LogTime) -> Vec<Problem> {
             now,
         )
     });
-    let snapshot = status.snapshot_failure().map(|cause| {
+    let snapshot = status.snapshot_failure.as_ref().map(|cause| {
         let cause =
             format!("node {node} cannot take a snapshot, so its log keeps growing: {cause}");
         own(Condition::warning(

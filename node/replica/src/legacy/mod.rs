@@ -15,5 +15,4 @@ pub(crate) mod forced_membership;
 pub(crate) mod hard_state;
 pub(crate) mod reserved_sessions;
 pub(crate) mod reserved_stores;
-pub(crate) mod texts;
 pub(crate) mod unique_session;

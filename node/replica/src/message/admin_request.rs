@@ -5,7 +5,9 @@
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::mutation::mutated;
 use consensus_api::internal::{Encoding, Rest, Unused, program_name};
-use consensus_api::{Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire};
+use consensus_api::{
+    Error, Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire,
+};
 
 use crate::legacy::forced_membership::RequestedMembership;
 
@@ -68,10 +70,65 @@ pub(crate) enum AdminOutcome {
     Done,
     /// The request did not take effect, and may be retried.
     NotTaken,
-    /// The request was rejected for this reason.
-    Refused(String),
+    /// The request was rejected.
+    Refused(AdminRefusal),
     /// The request may or may not have taken effect.
     Unknown,
+}
+
+/// The leader's reason for rejecting an admin request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AdminRefusal {
+    /// No majority of the new voters responds. An operator can force the request.
+    WouldLoseQuorum(String),
+    /// Any other reason.
+    Other(String),
+}
+
+impl AdminRefusal {
+    /// The end of the text of a `WouldLoseQuorum`. Version 0.1.3 sends and expects only a text.
+    const FORCIBLE: &str = "; an operator can force it";
+
+    /// Returns the text that stands for the refusal in the protocols of members and clients.
+    pub fn encode(&self) -> String {
+        match self {
+            Self::WouldLoseQuorum(problem) => format!("{problem}{}", Self::FORCIBLE),
+            Self::Other(reason) => reason.clone(),
+        }
+    }
+
+    /// Reverses [`encode`](Self::encode).
+    pub fn decode(text: String) -> Self {
+        match text.strip_suffix(Self::FORCIBLE) {
+            Some(problem) => Self::WouldLoseQuorum(problem.to_owned()),
+            None => Self::Other(text),
+        }
+    }
+}
+
+impl From<String> for AdminRefusal {
+    fn from(reason: String) -> Self {
+        Self::Other(reason)
+    }
+}
+
+impl From<AdminRefusal> for Error {
+    fn from(refusal: AdminRefusal) -> Self {
+        match refusal {
+            AdminRefusal::WouldLoseQuorum(problem) => Self::WouldLoseQuorum { problem },
+            AdminRefusal::Other(reason) => Self::Refused { reason },
+        }
+    }
+}
+
+impl Wire for AdminRefusal {
+    fn put(&self, out: &mut BytesMut) {
+        Rest::put(&self.encode(), out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<Self, MessageError> {
+        Rest::take(from).map(Self::decode)
+    }
 }
 
 wire!(enum AdminRequest {
@@ -87,7 +144,7 @@ wire!(enum AdminRequest {
 wire!(enum AdminOutcome {
     1 => Done {},
     2 => NotTaken {},
-    3 => Refused { 0: reason as Rest },
+    3 => Refused { 0: refusal },
     4 => Unknown {},
 });
 

@@ -4,7 +4,8 @@
 //! all nodes. A *store* is a node's disk, identified by a random ID.
 
 use consensus_api::{
-    Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, PeerProgress, Time,
+    Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, PeerProgress, StopCause,
+    Time,
 };
 
 use crate::cluster_version::Upgrade;
@@ -45,8 +46,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the cause of the stop, or `None` while the replica runs.
-    pub fn stopped(&self) -> Option<&str> {
-        self.stopped.as_deref()
+    pub const fn stopped(&self) -> Option<&StopCause> {
+        self.stopped.as_ref()
     }
 
     /// Returns the node's identity.
@@ -111,6 +112,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns a counter that increases whenever the warnings change.
     pub const fn noted(&self) -> u64 {
         self.cx.warnings.count
+    }
+
+    /// Returns the cause of the last snapshot failure, or `None` once a snapshot has succeeded.
+    pub fn snapshot_failure(&self) -> Option<&str> {
+        self.cx.warnings.snapshot_failure.as_deref()
     }
 
     /// Returns the recent warnings for the operator, with the newest last.

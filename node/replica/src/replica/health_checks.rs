@@ -92,7 +92,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && let Some(condition) = watch.condition(now, self.cx.identity.node, &self.cx.config)
         {
             watch.has_warned = true;
-            self.note(condition.cause);
+            self.warn(condition.cause);
         }
     }
 

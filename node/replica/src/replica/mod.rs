@@ -42,8 +42,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, NodeId, Sent, SessionOp, Time,
-    WriteSeq,
+    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, NodeId, Sent, SessionOp,
+    StopCause, Time, WriteSeq,
 };
 
 pub use outputs::{
@@ -139,7 +139,7 @@ pub struct Replica<E: Engine, P, R> {
     /// Whether an unsent commit index waits for the next entries.
     defers_commit_notice: bool,
     /// The cause of the stop. `None` while the replica runs.
-    stopped: Option<String>,
+    stopped: Option<StopCause>,
     buffers: Buffers<E::Message>,
     out: Outputs<P, R>,
 }
@@ -464,10 +464,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Stops the replica. It accepts, writes and sends nothing more, and fails all pending
     /// requests.
-    pub fn stop(&mut self, cause: String) {
+    pub fn stop(&mut self, cause: impl Into<StopCause>) {
         if self.stopped.is_none() {
+            let cause = cause.into();
             let error = Error::Stopped {
-                cause: cause.as_str().into(),
+                cause: cause.clone(),
             };
             self.requests.fail_queued(&error);
             self.requests.proposals.fail_waiting();
@@ -479,14 +480,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Fails all reads and all commands that are not proposed yet, before a graceful stop.
     /// Proposals in flight continue.
-    pub fn refuse_queued(&mut self, cause: &str) {
-        self.requests.fail_queued(&Error::Stopped {
-            cause: cause.into(),
-        });
+    pub fn refuse_queued(&mut self, cause: StopCause) {
+        self.requests.fail_queued(&Error::Stopped { cause });
     }
 
     /// Logs a warning for the operator, and keeps it for the node's status.
-    pub fn note(&mut self, warning: String) {
+    pub fn warn(&mut self, warning: String) {
         self.cx.warn(warning);
     }
 }

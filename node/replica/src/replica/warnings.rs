@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use consensus_api::{NodeId, Time};
 
-use crate::legacy::texts::SnapshotFailure;
 use crate::log_field::log_field;
 
+/// The beginning of the warning about a failed snapshot. The client protocol has no other field
+/// for the cause, which follows.
+pub const SNAPSHOT_FAILED: &str =
+    "a snapshot could not be taken, so the log keeps growing until one succeeds: ";
 /// Maximum number of warnings that are kept.
 const WARNINGS_MAX: usize = 32;
 /// Maximum number of log lines per [`LOG_WINDOW`] that differ only in numbers. An identical warning
@@ -27,6 +30,8 @@ pub struct Warnings {
     occurrences: Vec<Occurrence>,
     /// The lines that were logged within the window, with their times.
     lines: Vec<(Time, String)>,
+    /// The cause of the last snapshot failure, until a snapshot succeeds.
+    pub(crate) snapshot_failure: Option<String>,
     /// Number of changes to the warnings so far.
     pub(crate) count: u64,
     /// Number of warnings that were not logged since the last log line.
@@ -62,7 +67,8 @@ impl Warnings {
 
     /// Warns of a failed snapshot. The warning stays until it is cleared.
     pub(crate) fn warn_of_snapshot_failure(&mut self, node: NodeId, cause: &str) {
-        self.warn(node, &SnapshotFailure { cause }.to_text());
+        self.warn(node, &format!("{SNAPSHOT_FAILED}{cause}"));
+        self.snapshot_failure = Some(cause.to_owned());
         if let Some(newest) = self.occurrences.last_mut() {
             newest.is_snapshot_failure = true;
         }
@@ -70,6 +76,7 @@ impl Warnings {
 
     /// Removes the warning about a failed snapshot.
     pub(crate) fn clear_snapshot_failure(&mut self) {
+        self.snapshot_failure = None;
         while let Some(position) = self
             .occurrences
             .iter()

@@ -55,7 +55,10 @@ fn file_log_rejects_shared_directory_without_changes() {
         let before = contents(&disk);
         for confirmed in [RecoveryMode::Strict, RecoveryMode::Quarantine] {
             let refusal = open(&disk, inline_config().confirmed(confirmed)).unwrap_err();
-            assert!(matches!(refusal, StorageError::Foreign { .. }), "{refusal}");
+            assert!(
+                matches!(refusal, StorageError::DirectoryOfHost { .. }),
+                "{refusal}"
+            );
             let words = "belongs to a host with several groups, not a single node; only the program that runs";
             assert!(refusal.to_string().contains(words), "{refusal}");
         }

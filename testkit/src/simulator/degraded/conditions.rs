@@ -212,6 +212,7 @@ fn status_of<E: Engine>(Running { replica, .. }: &Running<E>) -> Status {
         refused_stores: Vec::new(),
         removed: None,
         warnings: Vec::new(),
+        snapshot_failure: None,
         stopped: None,
     }
 }

@@ -6,12 +6,11 @@ use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::task::{Context, Poll};
 use std::thread;
 
-use consensus_api::{
+use consensus_api::{StopCause, 
     Clock, Frame, GroupId, Identity, Lane, LogTime, NodeId, Prng, SendError, Time, Timer,
     Transport, TransportError, TransportEvent,
 };
 use replica::NodeConfig;
-use replica::internal::StopCause;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use consensus_api::internal::LostResponse;
+use consensus_api::internal::RESPONSE_UNAVAILABLE;
 use quorate::Error;
 use quorate::runtime::KeyedError;
 use serde_json::Value;
@@ -30,7 +30,7 @@ async fn node_errors_invite_retry_only_without_effect() {
         (Error::Stopped { cause: "a".into() }, 503),
         (Error::StorageFull, 507),
         (Error::Refused { reason: "a".into() }, 409),
-        (Error::OutcomeUnknown { reason: "a" }, 504),
+        (Error::outcome_unknown("a"), 504),
     ] {
         let (found, invites_retry, json) = parts(GatewayError::from(error.clone())).await;
         assert_eq!((found, invites_retry), (status, status == 503));
@@ -44,14 +44,11 @@ async fn node_errors_invite_retry_only_without_effect() {
 
 #[tokio::test]
 async fn lost_response_succeeds_and_unknown_outcome_does_not() {
-    let failure = |reason| {
-        let error = KeyedError::Request(Error::OutcomeUnknown { reason });
-        parts(command_failure(error, true))
-    };
-    let (status, _, json) = failure(LostResponse::Unavailable.to_text()).await;
+    let failure = |error| parts(command_failure(KeyedError::Request(error), true));
+    let (status, _, json) = failure(RESPONSE_UNAVAILABLE).await;
     assert_eq!(status, 200);
     assert_eq!(json["response_error"]["code"], "response_lost");
-    let (status, _, json) = failure("the leader changed").await;
+    let (status, _, json) = failure(Error::outcome_unknown("the leader changed")).await;
     assert_eq!(status, 504);
     assert!(json.to_string().contains("the same Idempotency-Key"));
 }

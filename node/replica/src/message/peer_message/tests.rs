@@ -366,7 +366,7 @@ fn admin_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
             "09 0800000000000000 0400000000000000 02",
         ),
         (
-            ended(AdminOutcome::Refused("no".to_owned())),
+            ended(AdminOutcome::Refused("no".to_owned().into())),
             "09 0800000000000000 0400000000000000 03 6e6f",
         ),
         (

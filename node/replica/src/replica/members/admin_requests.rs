@@ -349,13 +349,11 @@ impl AdminRequests {
             AdminOutcome::NotTaken => {
                 return self.retry(sequence, cx.now + cx.config.heartbeat / 4);
             }
-            AdminOutcome::Refused(reason) => Err(Error::Refused { reason }),
-            AdminOutcome::Unknown if cx.capabilities.leader => Err(Error::OutcomeUnknown {
-                reason: LEADER_LOST,
-            }),
-            AdminOutcome::Unknown => Err(Error::OutcomeUnknown {
-                reason: QUORUM_LOST,
-            }),
+            AdminOutcome::Refused(refusal) => Err(refusal.into()),
+            AdminOutcome::Unknown if cx.capabilities.leader => {
+                Err(Error::outcome_unknown(LEADER_LOST))
+            }
+            AdminOutcome::Unknown => Err(Error::outcome_unknown(QUORUM_LOST)),
         };
         if let Some(pending) = self.pending.remove(&sequence) {
             cx.actions.push(Action::AnswerAdmin(pending.ticket, result));
@@ -379,7 +377,7 @@ impl PendingRequest {
     /// forwarded, and `otherwise` if not.
     fn error(&self, reason: &'static str, otherwise: &Error) -> Error {
         if self.forwarded_to.is_some() {
-            Error::OutcomeUnknown { reason }
+            Error::outcome_unknown(reason)
         } else {
             otherwise.clone()
         }
@@ -491,7 +489,7 @@ mod tests {
         );
         cx.now = cx.now + cx.config.request_timeout;
         requests.advance(&Membership::default(), None, &mut cx);
-        let unknown = Err(Error::OutcomeUnknown { reason: CUT_OFF });
+        let unknown = Err(Error::outcome_unknown(CUT_OFF));
         assert_eq!(cx.actions, [Action::AnswerAdmin(7, unknown)]);
     }
 }

@@ -264,7 +264,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Ok(Some(next)) => {
                 let next = self.members.peers.with_moves(next, effective, &self.cx);
                 let status = match too_long(effective, &next, &self.cx) {
-                    Some(reason) => QuorumStatus::Failed(AdminOutcome::Refused(reason)),
+                    Some(reason) => QuorumStatus::Failed(AdminOutcome::Refused(reason.into())),
                     None if is_forced => QuorumStatus::Confirmed,
                     None => check.status(&self.engine, &next, &self.cx),
                 };
@@ -304,7 +304,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
                 return self.transfer_leadership(id, to);
             }
-            Err(reason) => AdminOutcome::Refused(reason),
+            Err(reason) => AdminOutcome::Refused(reason.into()),
         };
         self.members
             .end_request(id, outcome, effective, &mut self.cx);

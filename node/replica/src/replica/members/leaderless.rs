@@ -110,10 +110,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if obstacles.is_empty() {
             return AdminOutcome::NotTaken;
         }
-        AdminOutcome::Refused(format!(
-            "the engine {} changes members only after all of them were upgraded: {}",
-            E::NAME,
-            obstacles.join("; ")
-        ))
+        AdminOutcome::Refused(
+            format!(
+                "the engine {} changes members only after all of them were upgraded: {}",
+                E::NAME,
+                obstacles.join("; ")
+            )
+            .into(),
+        )
     }
 }

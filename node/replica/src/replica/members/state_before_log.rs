@@ -13,9 +13,8 @@
 //! node's disk, identified by a random ID.
 
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark};
+use consensus_api::{Incompatibility, Index, LogSummary, Membership, NodeId, SnapshotMark};
 
-use crate::legacy::texts::Incompatibility;
 use crate::message::peer_message::PeerMessage;
 use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::InitialState;
@@ -81,7 +80,7 @@ impl StateBeforeLog {
 
     /// Fails unless this node may apply entry 1 to its state.
     #[cold]
-    pub(crate) fn check(&self, cx: &Context) -> Result<(), String> {
+    pub(crate) fn check(&self, cx: &Context) -> Result<(), Incompatibility> {
         let Some(initial) = cx.origin.get().and_then(|origin| origin.initial) else {
             return Ok(());
         };
@@ -97,11 +96,9 @@ impl StateBeforeLog {
             return Ok(());
         }
         if initial == InitialState::BLANK {
-            return Err(Incompatibility::UnexpectedInitialState.to_text());
+            return Err(Incompatibility::UnexpectedInitialState);
         }
-        Err("this node was given another state than its cluster began with, and the cluster has no snapshot \
-             that could replace it; start it with the state that the initial members were given"
-            .to_owned())
+        Err(Incompatibility::OtherInitialState)
     }
 
     /// Sends the checksum that version 0.1.1 compares, unless all members are known to run a later

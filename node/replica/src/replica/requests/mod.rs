@@ -145,7 +145,7 @@ impl<P, R> Requests<P, R> {
             Outcome::Completed => {} // never reported for a proposal
             Outcome::Unknown => self
                 .proposals
-                .end(sequence, &Error::OutcomeUnknown { reason: TIMED_OUT }),
+                .end(sequence, &Error::outcome_unknown(TIMED_OUT)),
         }
     }
 

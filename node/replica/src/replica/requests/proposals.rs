@@ -282,7 +282,7 @@ impl<P> Proposals<P> {
                 self.retries.insert(pending.order, pending);
                 continue;
             }
-            let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason });
+            let unknown = |ticket| (ticket, Error::outcome_unknown(reason));
             self.failed
                 .extend(pending.batch.tickets.into_iter().map(unknown));
         }
@@ -361,7 +361,7 @@ impl<P> Proposals<P> {
             TIMED_OUT
         };
         for pending in self.in_flight.values_mut() {
-            let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason });
+            let unknown = |ticket| (ticket, Error::outcome_unknown(reason));
             self.failed
                 .extend(pending.batch.take_expired(now).map(unknown));
         }

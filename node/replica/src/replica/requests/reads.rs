@@ -362,29 +362,30 @@ impl<R> Reads<R> {
             return;
         }
         let mut next = Time::MAX;
-        let mut fail_expired = |reads: &mut Vec<QueuedRead<R>>, is_committed: bool| {
+        let mut fail_expired = |reads: &mut Vec<QueuedRead<R>>, awaited: Option<Index>| {
             for read in reads.extract_if(.., |read| read.deadline <= now) {
                 let waited = now.since(read.asked);
-                let error = if is_committed || read.is_confirmed {
-                    Error::Lagging { waited }
-                } else {
-                    Error::NoLeader {
+                let error = match awaited {
+                    _ if read.is_confirmed => Error::Lagging { waited },
+                    Some(index) if index <= commit => Error::Lagging { waited },
+                    Some(index) => Error::IndexNotReached { index, waited },
+                    None => Error::NoLeader {
                         waited,
                         removed: None,
-                    }
+                    },
                 };
                 self.failed.push((read.ticket, error));
             }
             next = reads.iter().map(|read| read.deadline).fold(next, Time::min);
         };
-        fail_expired(&mut self.queue, false);
-        fail_expired(&mut self.leased, false);
+        fail_expired(&mut self.queue, None);
+        fail_expired(&mut self.leased, None);
         for (index, reads) in &mut self.by_read_index {
-            fail_expired(reads, *index <= commit);
+            fail_expired(reads, Some(*index));
         }
         for round in self.rounds.values_mut() {
             if let Round::Local { reads, .. } = round {
-                fail_expired(reads, false);
+                fail_expired(reads, None);
             }
         }
         self.by_read_index.retain(|_, reads| !reads.is_empty());

@@ -55,7 +55,7 @@ impl<O> Members<O> {
             Outcome::Accepted(_) => return,
             Outcome::Completed => AdminOutcome::Done,
             Outcome::Refused(Refusal::NotLeader | Refusal::NotYet(_)) => AdminOutcome::NotTaken,
-            Outcome::Refused(refusal) => AdminOutcome::Refused(refusal.to_string()),
+            Outcome::Refused(refusal) => AdminOutcome::Refused(refusal.to_string().into()),
             Outcome::Unknown => AdminOutcome::Unknown,
         };
         self.end_request(request, outcome, effective, cx);

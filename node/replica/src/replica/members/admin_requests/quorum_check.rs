@@ -20,7 +20,7 @@ use consensus_api::{
     Engine, Generation, Index, Membership, NodeId, ProposalId, ReadId, Refusal, Time,
 };
 
-use crate::legacy::texts::ForcibleRefusal;
+use crate::message::admin_request::AdminRefusal;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::context::Context;
@@ -251,7 +251,7 @@ impl QuorumCheck {
                 return QuorumStatus::Pending;
             }
             let reason = Refusal::NotCaughtUp(learner).to_string();
-            return QuorumStatus::Failed(AdminOutcome::Refused(reason));
+            return QuorumStatus::Failed(AdminOutcome::Refused(reason.into()));
         }
         if waited >= timeout {
             QuorumStatus::Failed(AdminOutcome::NotTaken)
@@ -273,8 +273,8 @@ fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
     }
 }
 
-/// Returns the error message for a change whose new `voters` have no reachable majority.
-fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> String {
+/// Returns the refusal of a change whose new `voters` have no reachable majority.
+fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> AdminRefusal {
     let unreachable_ids = names(unreachable);
     let (node, does, pronoun) = if unreachable.len() == 1 {
         ("node", "does", "it")
@@ -286,5 +286,5 @@ fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> String {
          be decided any more; start {node} {unreachable_ids} first, or remove {pronoun} instead",
         names(voters)
     );
-    ForcibleRefusal { problem: &problem }.to_text()
+    AdminRefusal::WouldLoseQuorum(problem)
 }
