@@ -64,7 +64,7 @@ spec:
         fsGroup: 1000 # may write to the volume
       containers:
         - name: kv
-          image: registry.example.com/quorate-kv:0.1.3
+          image: registry.example.com/quorate-kv:0.1.4
           command: [quorate-kv]
           args:
             - node

@@ -6,6 +6,7 @@ mod dependencies;
 #[path = "../support/generated.rs"]
 #[allow(dead_code, reason = "the package `tests` uses the rest")]
 pub mod generated;
+mod hidden_items;
 mod import_cycles;
 mod incidents;
 mod named_engines;
