@@ -274,9 +274,9 @@ tests::on_every_engine! { tests::mount:
         retries_on_all_members_apply_once_and_share_response,
         keys_on_disk_survive_transfer_power_failure_and_restore,
         changes_replay_and_recovery_omit_retries_of_keys,
-        first_key_waits_for_stopped_member_and_for_finalize needs Leader,
+        first_key_needs_neither_all_members_nor_finalize needs Leader,
         keys_of_quiescent_groups_are_separate,
-        key_for_persistent_machine_is_refused_without_agreement,
+        key_for_persistent_machine_is_refused,
     }
     replay {
         replay_in_memory_yields_what_the_cluster_applied,

@@ -16,7 +16,6 @@ use crate::replica::stepped::kind;
 use crate::replica::trio::Trio;
 
 // Frame kinds; see `transport-tcp/FORMAT.md`.
-const VERSION: u8 = 11;
 const MEMBERS_WANTED: u8 = 16;
 const MEMBERS: u8 = 17;
 
@@ -42,10 +41,7 @@ fn receive_from_node_2<E: Engine>(trio: &mut Trio<E>, second: u64, kind: u8, con
         .receive(Time::ZERO + Duration::from_secs(second), NodeId(2), frame);
 }
 
-/// The new node first waits for the member's version, because a member of the first release cannot
-/// decode the address request. Such a member drops the version message, like any message to an
-/// unknown store.
-pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
+pub(crate) fn new_node_requests_addresses_from_connected_member<E: Engine>() {
     let mut trio = Trio::<E>::new(2100);
     trio.start_fourth(false);
     advance_fourth(&mut trio, 1);
@@ -61,22 +57,8 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     };
     trio.replica_mut(4)
         .connections_changed(Time::ZERO + Duration::from_secs(2), &[two]);
-    for second in [2, 10, 20] {
-        assert_eq!(
-            advance_fourth(&mut trio, second).0,
-            [VERSION],
-            "{}: until the member responds",
-            E::NAME
-        );
-    }
-    receive_from_node_2(
-        &mut trio,
-        21,
-        VERSION,
-        &[b"version of node:", &[2][..], &[0; 16]].concat(),
-    );
     assert_eq!(
-        advance_fourth(&mut trio, 21).0,
+        advance_fourth(&mut trio, 2).0,
         [MEMBERS_WANTED],
         "{}",
         E::NAME
@@ -252,7 +234,7 @@ pub(crate) fn member_asks_for_address_of_peer_that_it_only_hears<E: Engine>() {
     trio.replica_mut(outdated)
         .connections_changed(Time::ZERO, &of_outdated);
     trio.advance(Duration::from_secs(10));
-    let hints = trio.replica_mut(outdated).take_address_hints();
+    let hints = &trio.address_hints;
     assert!(hints.is_empty(), "{hints:?}: that address has failed");
 
     let of_witness = [
@@ -263,32 +245,9 @@ pub(crate) fn member_asks_for_address_of_peer_that_it_only_hears<E: Engine>() {
         .connections_changed(Time::ZERO, &of_witness);
     trio.advance(Duration::from_secs(10));
     assert_eq!(
-        Vec::from_iter(trio.replica_mut(outdated).take_address_hints()),
-        [(NodeId(leader), "new:7000".to_owned())],
+        Vec::from_iter(trio.address_hints),
+        [(outdated, NodeId(leader), "new:7000".to_owned())],
         "{}",
-        E::NAME
-    );
-}
-
-/// A member of the first release reports no version.
-pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
-    let mut trio = Trio::<E>::new(2300);
-    let (_, written) = logged_addresses(&mut trio);
-    let addresses = ["one:7000", "two:7000", "three:7000"];
-    trio.with_copies(VERSION, 0, |trio| {
-        connect_at(trio, addresses);
-        assert_eq!(
-            logged_addresses(trio),
-            (vec![String::new(); 3], written),
-            "{}",
-            E::NAME
-        );
-    });
-    connect_at(&mut trio, addresses);
-    assert_eq!(
-        logged_addresses(&mut trio).0,
-        addresses,
-        "{}: addresses are logged once all versions are known",
         E::NAME
     );
 }

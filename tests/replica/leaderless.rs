@@ -25,12 +25,12 @@ fn add(node: u64) -> AdminRequest {
     }
 }
 
-/// Reports to node 1 that node 3, which does not run, offers `level` of quorate.
-fn report_level(pair: &mut Trio<Paxos>, level: u8) {
+/// Reports to node 1 that node 3, which does not run, supports level 2 of quorate.
+fn report_level(pair: &mut Trio<Paxos>) {
     let store = pair.disk(1).id.0.to_le_bytes(); // the members of a pair have equal store IDs
-    let version = [&b"version of node:"[..], &[2, level], &[0; 15]].concat();
+    let version = [&b"version of node:"[..], &[2, 2], &[0; 15]].concat();
     let head = [&[HANDSHAKE][..], &store, &version].concat().into();
-    let body = Bytes::new();
+    let body = Bytes::from([2, 0, 0, 2].map(u32::to_le_bytes).concat());
     pair.arrive(3, 1, Frame { head, body });
     pair.advance(STEP);
 }
@@ -50,10 +50,7 @@ fn change_before_all_members_are_upgraded_names_the_member() {
     };
     pair.advance(5 * SECOND);
     assert_refused(&mut pair, "node 3 has not reported which version");
-    report_level(&mut pair, 1);
-    assert_refused(&mut pair, "node 3 runs quorate before 0.1.3; upgrade it");
-    pair.advance(6 * SECOND); // the members agree on level 1
-    report_level(&mut pair, 2);
+    report_level(&mut pair);
     pair.execute(1, add(4));
 }
 

@@ -22,6 +22,7 @@ mod snapshots;
 mod stepped;
 mod succession;
 mod trio;
+mod versions;
 mod wiped;
 
 fn run(test: fn()) {
@@ -30,10 +31,9 @@ fn run(test: fn()) {
 
 tests::on_every_engine! { tests::mount:
     addresses {
-        new_node_requests_addresses_after_version_exchange,
+        new_node_requests_addresses_from_connected_member,
         announced_address_change_is_not_reverted,
         member_asks_for_address_of_peer_that_it_only_hears,
-        addresses_are_not_logged_while_a_version_is_unknown,
         shared_address_is_logged_for_one_member_only,
     }
     apply_ahead {
@@ -91,11 +91,9 @@ tests::on_every_engine! { tests::mount:
         members_with_full_disks_keep_their_leader needs LeadershipTransfer,
         slowness_that_follows_leadership_does_not_move_it_back needs LeadershipTransfer,
         preferred_member_with_stuck_apply_leads_only_after_recovery needs LeadershipTransfer,
-        members_of_earlier_version_get_no_report_and_can_succeed needs LeadershipTransfer,
         leader_with_unreadable_snapshot_delegates_and_reports_it needs LeadershipTransfer,
         leader_with_unreadable_snapshot_hands_over_if_delegation_fails needs LeadershipTransfer,
         unreadable_snapshots_on_all_members_keep_their_leader needs LeadershipTransfer,
-        member_after_quiescence_reports_only_after_version_exchange needs LeadershipTransfer,
         member_that_receives_snapshot_answers_lagging_at_once,
         member_that_waits_long_for_its_state_answers_lagging,
         restoring_member_answers_lagging_at_once,
@@ -105,7 +103,6 @@ tests::on_every_engine! { tests::mount:
         stopping_preferred_member_is_not_chosen_again needs LeadershipTransfer,
         preferred_member_that_loses_leadership_backs_off needs LeadershipTransfer,
         failed_transfer_is_retried_with_growing_backoff needs LeadershipTransfer,
-        leader_of_earlier_version_gets_no_report needs LeadershipTransfer,
         placement_messages_need_options_and_a_leader,
     }
     edge_cases {
@@ -143,6 +140,10 @@ tests::on_every_engine! { tests::mount:
         snapshot_request_completes_when_earlier_entries_are_covered,
         failed_snapshot_is_reported_with_cause,
         snapshot_request_on_empty_state_or_full_queue_is_refused,
+    }
+    versions {
+        member_before_0_1_3_is_refused_until_it_is_upgraded,
+        removal_check_without_hello_is_not_refused,
     }
     wiped {
         wiped_node_cannot_vote_and_warns,

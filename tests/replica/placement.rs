@@ -1,22 +1,18 @@
-//! Leader placement beside the other causes of transfers, and beside earlier versions.
+//! Leader placement beside the other causes of transfers.
 
 use std::time::Duration;
 
+use quorate::NodeConfig;
 use quorate::config::LeaderPlacement;
 use quorate::engine::Engine;
-use quorate::machine::LogTime;
 use quorate::storage::DiskSpace;
-use quorate::transport::{Frame, TransportEvent};
-use quorate::{NodeConfig, NodeId};
 
 use crate::replica::stepped::kind;
-use crate::replica::trio::{HANDSHAKE, STEP, Trio};
+use crate::replica::trio::{STEP, Trio};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The frame kind of a placement report.
 const REPORT: u8 = 21;
-/// The offset of the byte in a version message that shows support for placement.
-const SUPPORTS_PLACEMENT_AT: usize = 43;
 
 /// Returns a trio, its leader, and a follower that has just restarted with a priority.
 fn with_preferred_follower<E: Engine>() -> (Trio<E>, u64, u64) {
@@ -88,53 +84,6 @@ pub(crate) fn failed_transfer_is_retried_with_growing_backoff<E: Engine>() {
         .map(|two| two[1].since(two[0]).as_secs() / 2 * 2)
         .collect();
     assert_eq!((gaps, trio.leader_of(leader)), (vec![10, 20], leader));
-}
-
-/// Release 0.1.0 sends no version message, and later releases send it without the flag.
-pub(crate) fn leader_of_earlier_version_gets_no_report<E: Engine>() {
-    let (mut trio, leader, preferred) = with_preferred_follower::<E>();
-    trio.recorded = Some(Vec::new());
-    trio.with_copies(HANDSHAKE, 0, |trio| {
-        let store = trio.disk(leader).id.0.to_le_bytes();
-        let mut version = [
-            &[HANDSHAKE][..],
-            &store,
-            b"version of node:",
-            &[2, 1],
-            &[0; 15],
-        ]
-        .concat();
-        let deliver = |trio: &mut Trio<E>, version: &[u8]| {
-            let now = trio.now;
-            let frame = Frame {
-                head: version.to_vec().into(),
-                body: Vec::new().into(),
-            };
-            let event = TransportEvent::Frame {
-                from: NodeId(leader),
-                frame,
-            };
-            trio.replica_mut(preferred)
-                .arrival(now, LogTime::ZERO, event);
-        };
-        trio.advance(3 * SECOND);
-        deliver(trio, &version);
-        trio.advance(3 * SECOND);
-        assert!(
-            trio.recorded
-                .iter()
-                .flatten()
-                .all(|(.., frame)| kind(frame) != REPORT)
-        );
-        version[SUPPORTS_PLACEMENT_AT] = 1;
-        deliver(trio, &version);
-        trio.advance_until(|trio| {
-            trio.recorded
-                .iter()
-                .flatten()
-                .any(|(.., frame)| kind(frame) == REPORT)
-        });
-    });
 }
 
 pub(crate) fn placement_messages_need_options_and_a_leader<E: Engine>() {

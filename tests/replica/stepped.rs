@@ -8,13 +8,16 @@ use node::low_level::{
     ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup,
 };
 use quorate::admin::Membership;
-use quorate::engine::{Engine, Entry, Generation, SnapshotMark, Time};
+use quorate::engine::{Engine, Entry, EntryKind, Generation, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::runtime::{ClusterName, StoreId};
 use quorate::storage::{Identity, Recovered};
 use quorate::transport::{Frame, Incarnation, TransportEvent};
 use quorate::{NodeConfig, NodeId};
 use testkit::protocol::{EngineDisk, voters};
+
+/// The first byte of the request that agrees on a cluster version, which is no command.
+const AGREEMENT: u8 = 4;
 
 /// A snapshot: its mark, and the first byte of each applied command.
 type Snapshot = (SnapshotMark, Vec<u8>);
@@ -155,8 +158,10 @@ impl<E: Engine> SteppedReplica<E> {
     pub(crate) fn apply(&mut self, now: Time, work: ApplyWork<u8>, answered: &mut impl Extend<u8>) {
         match work {
             ApplyWork::Entry { entry, tickets } => {
+                let first_bytes = entry.commands().map(|command| command.unwrap()[0]);
+                let is_sessions = entry.kind == EntryKind::Sessions;
                 self.state
-                    .extend(entry.commands().map(|command| command.unwrap()[0]));
+                    .extend(first_bytes.filter(|byte| !is_sessions || *byte != AGREEMENT));
                 answered.extend(tickets.flatten());
                 self.replica.applied(entry.index);
             }

@@ -3,19 +3,15 @@
 use std::time::Duration;
 
 use node::AdminRequest;
-use node::internal::Activity;
 use quorate::engine::{Engine, Generation};
 use quorate::health::{Findings, ProblemKind};
 use quorate::machine::{Index, LogTime};
 use quorate::storage::DiskSpace;
 use quorate::{Error, NodeConfig, NodeId, ReadLevel, Status};
 
-use crate::replica::stepped::kind;
-use crate::replica::trio::{HANDSHAKE, STEP, Trio};
+use crate::replica::trio::{STEP, Trio};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The frame kind with which a voter reports its impairment.
-const IMPAIRED: u8 = 27;
 
 /// The IDs of the members of a trio.
 #[derive(Clone, Copy)]
@@ -225,22 +221,6 @@ fn raft_priority_does_not_return_leadership_to_stuck_member() {
     assert_leads_only_after_recovery(trio, roles.first);
 }
 
-/// Without a version message, the other members count as members of an earlier release.
-pub(crate) fn members_of_earlier_version_get_no_report_and_can_succeed<E: Engine>() {
-    let (mut trio, roles) = start::<E>();
-    trio.recorded = Some(Vec::new());
-    trio.with_copies(HANDSHAKE, 0, |trio| {
-        stick(trio, roles.leader);
-        trio.advance_until(|trio| trio.leader_of(roles.leader) == roles.first);
-    });
-    let has_report = |trio: &Trio<E>| {
-        let mut frames = trio.recorded.iter().flatten();
-        frames.any(|(.., frame)| kind(frame) == IMPAIRED)
-    };
-    assert!(!has_report(&trio));
-    trio.advance_until(has_report);
-}
-
 /// Returns whether node `id` reports that it cannot read a snapshot.
 fn reports_unavailable_snapshot<E: Engine>(trio: &mut Trio<E>, id: u64) -> bool {
     let now = trio.now;
@@ -312,25 +292,6 @@ pub(crate) fn unreadable_snapshots_on_all_members_keep_their_leader<E: Engine>()
     trio.advance_until(|trio| trio.replica(roles.first).restored == 1);
     trio.advance(SECOND);
     assert!(!reports_unavailable_snapshot(&mut trio, roles.leader));
-}
-
-/// A quiescent replica misses the restart of a peer, which may run an earlier release afterwards.
-pub(crate) fn member_after_quiescence_reports_only_after_version_exchange<E: Engine>() {
-    let (mut trio, roles) = start::<E>();
-    let has_report = |trio: &Trio<E>| {
-        let mut frames = trio.recorded.iter().flatten();
-        frames.any(|(.., frame)| kind(frame) == IMPAIRED)
-    };
-    trio.recorded = Some(Vec::new());
-    stick(&mut trio, roles.first);
-    trio.advance_until(has_report);
-    for activity in [Activity::Quiescent, Activity::Awake] {
-        trio.replica_mut(roles.first).set_activity(activity);
-    }
-    trio.recorded = Some(Vec::new());
-    trio.with_copies(HANDSHAKE, 0, |trio| trio.advance(2 * SECOND));
-    assert!(!has_report(&trio));
-    trio.advance_until(has_report);
 }
 
 /// Returns whether a write and a read at node `id` both fail with `Lagging`, and no time passes.

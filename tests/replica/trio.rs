@@ -59,6 +59,8 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) administered: Vec<(u64, Result<(), Error>)>,
     /// The outcomes of the requested snapshots, with their tickets.
     pub(crate) snapshots: Vec<(u64, Result<Index, Error>)>,
+    /// The suggested addresses: the node that suggests, the member, its address.
+    pub(crate) address_hints: BTreeSet<(u64, NodeId, String)>,
     /// Whether the test plays the state machines.
     applies_by_hand: bool,
     /// The work for the state machine of node 1, if the test plays the state machines.
@@ -74,7 +76,7 @@ pub(crate) struct Trio<E: Engine> {
 }
 
 /// The frame kind with which a node asks a peer which store ID the peer has on record for it.
-const STORE_QUERY: u8 = 10;
+pub(crate) const STORE_QUERY: u8 = 10;
 /// The frame kind of the handshake messages, including a verdict on a store.
 pub(crate) const HANDSHAKE: u8 = 11;
 /// The verdict in a handshake message that names the store ID on record for the receiver.
@@ -132,6 +134,7 @@ impl<E: Engine> Trio<E> {
             failed_reads: Vec::new(),
             failed: Vec::new(),
             snapshots: Vec::new(),
+            address_hints: BTreeSet::new(),
             applies_by_hand: false,
             applying: Vec::new(),
             held_back: None,
@@ -311,7 +314,7 @@ impl<E: Engine> Trio<E> {
             id,
             Frame {
                 head: head.into(),
-                body: Bytes::new(),
+                body: Bytes::from_static(&[0; 3]), // a hello without a cluster ID
             },
         );
     }
@@ -510,6 +513,9 @@ impl<E: Engine> Trio<E> {
                 Action::WriteChunk(write) => member.write_chunk(now, write),
                 Action::AnswerAdmin(ticket, end) => self.administered.push((ticket, end)),
                 Action::AnswerSnapshot(ticket, end) => self.snapshots.push((ticket, end)),
+                Action::SuggestAddress(node, address) => {
+                    self.address_hints.insert((id, node, address));
+                }
                 Action::SetAddress(..) | Action::SetStore(..) => {}
             }
         }

@@ -3,11 +3,10 @@
 use std::io;
 use std::time::Duration;
 
-use consensus_api::PeerRefusalKind;
 use thiserror::Error;
 
 use crate::frame::FrameError;
-use crate::refusal::{Refusal, kind_of};
+use crate::refusal::Refusal;
 
 /// The reason why a connection ended or could not be established. In all cases the socket is
 /// closed.
@@ -62,15 +61,6 @@ impl CloseReason {
             self
         } else {
             next
-        }
-    }
-
-    /// Returns whether the two nodes seem to have different secrets.
-    pub(crate) fn may_be_a_wrong_secret(&self) -> bool {
-        match self {
-            Self::Refused(refusal) => matches!(refusal, Refusal::WrongSecret { .. }),
-            Self::RefusedByPeer { code, .. } => kind_of(*code) == PeerRefusalKind::Secret,
-            _ => false,
         }
     }
 

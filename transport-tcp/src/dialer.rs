@@ -45,11 +45,8 @@ pub(crate) struct Dialer {
     /// The frames to send on this connection.
     pub(crate) outbox: Arc<Outbox>,
     /// The peer's outbox for large frames. The consensus connection opens and closes it, because
-    /// that connection shows whether the peer is reachable and accepts a connection for them.
+    /// that connection shows whether the peer  is reachable.
     pub(crate) large_outbox: Arc<Outbox>,
-    /// Whether the next attempt uses the secret's alternative key, if any. Toggled whenever the
-    /// proof of the secret fails.
-    pub(crate) secret_refused: AtomicBool,
     /// Whether an attempt has recorded a refusal since this dialer last found no listener.
     pub(crate) has_recorded_refusal: AtomicBool,
     /// Whether the peer's consensus connection is open and uses TLS.
@@ -292,11 +289,10 @@ impl Dialer {
             Some(socket) => socket,
             None => Socket::Plain(self.streams.dial(address).await?),
         };
-        let refused = self.secret_refused.load(Ordering::Relaxed);
         let key = security
             .secret
             .as_ref()
-            .map(|secret| secret.proving_key(refused));
+            .map(|secret| secret.proving_key(false));
         let handshake = Handshake::connect(
             &mut socket,
             &self.registry,
@@ -304,20 +300,9 @@ impl Dialer {
             self.purpose,
             key.as_ref(),
         )
-        .await;
-        match handshake {
-            Ok(handshake) => Ok((socket, handshake)),
-            Err(close_reason) => {
-                if close_reason.may_be_a_wrong_secret() {
-                    self.secret_refused.store(!refused, Ordering::Relaxed);
-                }
-                Err(refusal_from_tls_alert(
-                    close_reason,
-                    identity.node,
-                    self.peer,
-                ))
-            }
-        }
+        .await
+        .map_err(|close_reason| refusal_from_tls_alert(close_reason, identity.node, self.peer))?;
+        Ok((socket, handshake))
     }
 
     /// Opens the outbox, and reports a new consensus connection to the node.
@@ -328,9 +313,7 @@ impl Dialer {
             self.outbox.open(frame_bytes_max);
         }
         if self.purpose == Purpose::Consensus {
-            if handshake.agreement.has_large_path {
-                self.large_outbox.open(frame_bytes_max);
-            }
+            self.large_outbox.open(frame_bytes_max);
             let peer = self.peer;
             let address = printable(&self.addresses.address());
             if let Some(away) = self.addresses.end_outage() {

@@ -44,7 +44,8 @@ pub(crate) mod feature {
     pub(crate) const GROUPS: u32 = 1;
     /// The sender proves a shared secret in the handshake, and requires the same of the receiver.
     pub(crate) const SECRET: u32 = 2;
-    /// The sender accepts connections with the purpose [`Large`](super::Purpose::Large).
+    /// The sender accepts connections with the purpose [`Large`](super::Purpose::Large). Every
+    /// supported release offers this feature, and no release before 0.1.3 does.
     pub(crate) const LARGE: u32 = 4;
 }
 
@@ -91,8 +92,6 @@ pub(crate) struct Agreement {
     pub(crate) frame_bytes_max: usize,
     /// Both sides must prove that they know the shared secret.
     pub(crate) proofs: bool,
-    /// Both sides accept a connection for large frames.
-    pub(crate) has_large_path: bool,
 }
 
 impl Hello {
@@ -112,7 +111,7 @@ impl Hello {
             incarnation: identity.incarnation,
             cluster: identity.cluster.clone(),
             engine: identity.engine.0.to_owned(),
-            offers: feature::GROUPS,
+            offers: feature::GROUPS | feature::LARGE,
             demands: 0,
             nonce: [0; NONCE_BYTES],
             port: 0,
@@ -259,6 +258,10 @@ impl Hello {
         if self.store == local_hello.store && self.store != StoreId::default() {
             return Err(Refusal::SameStore { me, peer });
         }
+        // Not among the demands, because the peer would then refuse first, without the remedy.
+        if self.offers & feature::LARGE == 0 {
+            return Err(Refusal::UnsupportedRelease { me, peer });
+        }
         self.check_demands_of(local_hello)?;
         local_hello.check_demands_of(self)?;
         let frame_bytes_max = self.frame_bytes_max.min(local_hello.frame_bytes_max) as usize;
@@ -267,7 +270,6 @@ impl Hello {
             version,
             frame_bytes_max,
             proofs,
-            has_large_path: self.offers & local_hello.offers & feature::LARGE != 0,
         })
     }
 

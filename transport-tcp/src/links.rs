@@ -128,7 +128,6 @@ impl Links {
                 purpose,
                 outbox: Arc::clone(outbox),
                 large_outbox: Arc::clone(&large),
-                secret_refused: AtomicBool::new(false),
                 has_recorded_refusal: AtomicBool::new(false),
                 has_tls_connection: Arc::clone(&has_tls_connection),
             };
@@ -183,7 +182,8 @@ impl Links {
         }
     }
 
-    /// Queues a frame for the connection of large frames, or else in the data lane.
+    /// Queues a frame for the connection of large frames. Until the peer is connected, the frame
+    /// waits in the data lane.
     pub(crate) fn send_large(&self, to: NodeId, frame: Frame) -> Result<(), SendError> {
         let link = self.by_peer.get(&to).ok_or(SendError::UnknownPeer)?;
         if link.large.connection_state() == ConnectionState::Open {

@@ -30,6 +30,10 @@ pub(crate) enum Refusal {
         theirs: RangeInclusive<u8>,
     },
     #[error(
+        "node {peer} runs a version of quorate before 0.1.3, and node {me} refuses it; upgrade all members to 0.1.3 first"
+    )]
+    UnsupportedRelease { me: NodeId, peer: NodeId },
+    #[error(
         "node {peer} belongs to the cluster {theirs:?}, node {me} to {ours:?}; correct the name or the address"
     )]
     Cluster {
@@ -135,7 +139,7 @@ impl Refusal {
     /// Returns the reason code on the wire, which is also the key for throttling reports.
     pub(crate) const fn code(&self) -> u8 {
         match self {
-            Self::Version { .. } => 1,
+            Self::Version { .. } | Self::UnsupportedRelease { .. } => 1,
             Self::Cluster { .. } => 2,
             Self::Engine { .. } => 3,
             Self::Address { .. } | Self::OwnAddress { .. } => 4,

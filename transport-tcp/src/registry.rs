@@ -22,7 +22,7 @@ use crate::caller::Caller;
 use crate::config::TcpConfig;
 use crate::dialled_process::DialledProcess;
 use crate::frame::MESSAGE_BYTES_MAX;
-use crate::hello::{Hello, Purpose, feature};
+use crate::hello::{Hello, Purpose};
 use crate::inbox::Inbox;
 use crate::peer_processes::{PeerProcess, PeerProcesses};
 use crate::refusal::{Refusal, kind_of};
@@ -116,7 +116,6 @@ impl Registry {
     pub(crate) fn hello(&self, to: NodeId, purpose: Purpose) -> io::Result<Hello> {
         let mut hello = Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX);
         hello.port = self.port;
-        hello.offers |= feature::LARGE;
         Ok(match self.security.nonce()? {
             Some(nonce) => hello.with_proof(nonce),
             None => hello,

@@ -4,9 +4,6 @@
 //! supports it. So members exchange the versions that they run. Once all of them run a version
 //! above the agreed version, the lowest is proposed. The new version takes effect from the next
 //! entry on, and never decreases.
-//!
-//! A member that runs release 0.1.0 reports no version. It counts as version 0, so it never gets an
-//! entry or a snapshot of a later version.
 
 use std::fmt;
 use std::time::Duration;
@@ -18,11 +15,7 @@ use consensus_api::{Error, Incompatibility, NodeId, wire};
 /// The highest level of quorate's own replicated behaviour in this build. A change of that
 /// behaviour must raise the level, and must depend on the agreed version
 /// ([`Applier::cluster_version`](crate::Applier::cluster_version)).
-const CORE_MAX: u32 = KEYS;
-
-/// The level that this build offers. The members agree on a higher level only when a request needs
-/// it, because each level prevents a rollback to the releases before it.
-const CORE: u32 = CLUSTER_IDS;
+const CORE: u32 = KEYS;
 
 /// The first level at which a cluster has an ID, and session IDs have a random part.
 const CLUSTER_IDS: u32 = 1;
@@ -33,9 +26,8 @@ const KEYS: u32 = 2;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub struct ClusterVersion {
-    /// The level of quorate's own replicated behaviour, apart from the state machine. Releases
-    /// 0.1.0 and 0.1.1 have level 0. A cluster reaches level 2 with its first idempotency key, or
-    /// on leaderless Paxos once all members support that level.
+    /// The level of quorate's own replicated behaviour, apart from the state machine. A new
+    /// cluster reaches the level of its members within moments of its bootstrap.
     pub core: u32,
     /// The version of the state machine: see
     /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
@@ -52,18 +44,9 @@ impl ClusterVersion {
         }
     }
 
-    /// Returns the highest version that this build supports with version `machine` of the state
-    /// machine.
-    #[doc(hidden)]
-    pub const fn supported(machine: u32) -> Self {
-        Self {
-            core: CORE_MAX,
-            machine,
-        }
-    }
-
-    /// The lowest version that supports idempotency keys.
-    pub(crate) const WITH_KEYS: Self = Self {
+    /// The version that every accepted member supports, because release 0.1.3 does. No member holds
+    /// it back. It includes idempotency keys, and membership changes of a leaderless engine.
+    pub(crate) const BASELINE: Self = Self {
         core: KEYS,
         machine: 0,
     };
@@ -79,10 +62,6 @@ impl ClusterVersion {
         core: CLUSTER_IDS,
         machine: 0,
     };
-
-    /// The lowest version at which a leaderless engine changes its members. The members of such an
-    /// engine always offer it.
-    pub(crate) const WITH_LEADERLESS_CHANGES: Self = Self::WITH_KEYS;
 
     /// Returns whether this version supports cluster IDs.
     pub(crate) const fn has_cluster_ids(self) -> bool {
@@ -165,8 +144,8 @@ pub struct Upgrade {
     /// upgraded.
     pub own: ClusterVersion,
     /// The members that run an older version than this member. The version is `None` if the member
-    /// is unreachable or runs release 0.1.0. A member with `manual_finalize` does not poll the
-    /// others, so it lists only the members that have reported an older version.
+    /// is unreachable or refused. A member with `manual_finalize` does not poll the others, so it
+    /// lists only the members that have reported an older version.
     pub behind: Vec<(NodeId, Option<ClusterVersion>)>,
     /// Whether `own` takes effect only once the operator finalizes the upgrade, because a member
     /// has [`manual_finalize`](crate::NodeConfig#structfield.manual_finalize).
@@ -229,6 +208,25 @@ impl Upgrade {
     }
 }
 
+/// Returns the error of a request that has waited in vain for the level of idempotency keys.
+pub fn keys_not_agreed(upgrade: &Upgrade, waited: Duration) -> Error {
+    let silent = upgrade
+        .behind
+        .iter()
+        .filter(|(_, version)| version.is_none());
+    let silent: Vec<_> = silent.map(|(node, _)| unreported_version(*node)).collect();
+    if silent.is_empty() {
+        return Error::NoLeader {
+            waited,
+            removed: None,
+        };
+    }
+    let silent = silent.join("; ");
+    Error::Refused {
+        reason: format!("the first idempotency key needs all members: {silent}"),
+    }
+}
+
 /// Describes a member whose version is unknown, and the remedy.
 pub(crate) fn unreported_version(node: NodeId) -> String {
     format!("node {node} has not reported which version it runs; start it, or upgrade it first")
@@ -240,6 +238,19 @@ mod tests {
 
     fn version(core: u32, machine: u32) -> ClusterVersion {
         ClusterVersion { core, machine }
+    }
+
+    #[test]
+    fn keys_not_agreed_names_silent_member() {
+        let mut upgrade = Upgrade::default();
+        let waited = Duration::from_secs(1);
+        assert!(matches!(
+            keys_not_agreed(&upgrade, waited),
+            Error::NoLeader { .. }
+        ));
+        upgrade.behind.push((NodeId(3), None));
+        let error = keys_not_agreed(&upgrade, waited).to_string();
+        assert!(error.contains("all members: node 3 has not"), "{error}");
     }
 
     #[test]

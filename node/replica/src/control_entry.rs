@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Map, Text, WithLength};
 use consensus_api::{Index, LogTime, Membership, Wire, wire};
 
-use crate::legacy::reserved_sessions::InternalRequest;
+use crate::format::reserved_sessions::InternalRequest;
 
 /// The labels of a member.
 pub(crate) type Labels = BTreeMap<String, String>;

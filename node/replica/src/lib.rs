@@ -30,21 +30,18 @@ mod config;
 mod control_entry;
 #[cfg(test)]
 mod fixtures;
+mod format;
 mod health;
 #[doc(hidden)]
 pub mod internal;
-mod legacy;
 mod log_field;
 mod message;
 mod origin;
 mod panics;
-mod peer_support;
 mod placement_status;
 mod read_level;
 mod replica;
 mod reply;
-mod request_header;
-mod snapshot_header;
 mod status;
 
 // The stable interface, which `quorate-node` exports.

@@ -24,7 +24,7 @@ use durable::internal::{Space, check_reserve, unshared_bytes};
 
 /// Interval at which the free space is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// The name of the file with the [`ExportCost`]. Earlier releases ignore names with a leading dot.
+/// The name of the file with the [`ExportCost`].
 const COST_FILE: &str = ".export-cost";
 
 /// The file system of each export that is being watched.

@@ -104,9 +104,6 @@ impl<E: Engine> Driver<E> {
     /// snapshot I/O.
     #[cold]
     pub(crate) fn execute_actions(&mut self, now: Time) {
-        for (node, address) in self.replica.take_address_hints() {
-            self.transport.suggest_address(node, &address);
-        }
         for action in std::mem::take(&mut self.replica.failures_and_actions().actions) {
             match action {
                 // The caller may have stopped waiting.
@@ -124,6 +121,9 @@ impl<E: Engine> Driver<E> {
                     self.transport.set_address(node, &address);
                 }
                 Action::SetAddress(node, None) => self.transport.forget(node),
+                Action::SuggestAddress(node, address) => {
+                    self.transport.suggest_address(node, &address)
+                }
                 Action::SetStore(node, store) => self.transport.set_store(node, store),
                 Action::Load(load) => {
                     let reader = self.log.reader();

@@ -104,11 +104,11 @@ impl<E: Engine> Driver<E> {
                 Request::ReadLog { first, response } => drop(response.send(self.read_log(first))),
                 Request::Administer {
                     admin_request,
+                    is_forced,
                     response,
-                } => self.administer(now, *admin_request, response),
+                } => self.administer(now, *admin_request, is_forced, response),
                 Request::Upgrade(response) => drop(response.send(self.replica.upgrade())),
                 Request::FinalizeUpgrade(version) => self.replica.finalize_upgrade(now, version),
-                Request::AgreeOnKeys(at, to) => drop(to.send(self.replica.agree_on_keys(now, at))),
                 Request::Health(request) => self.take_health_request(now, request),
                 Request::Metrics(response) => drop(response.send(self.current_counts(now))),
                 Request::Warn(warning) => self.replica.warn(warning),
@@ -144,13 +144,18 @@ impl<E: Engine> Driver<E> {
         &mut self,
         now: Time,
         request: AdminRequest,
+        is_forced: bool,
         response: oneshot::Sender<Result<(), Error>>,
     ) {
         match self.check_addresses(request) {
             Ok(request) => {
                 self.last_request_id += 1;
                 self.admin_requests.insert(self.last_request_id, response);
-                self.replica.administer(now, request, self.last_request_id);
+                if is_forced {
+                    self.replica.force(now, request, self.last_request_id);
+                } else {
+                    self.replica.administer(now, request, self.last_request_id);
+                }
             }
             // The caller may have stopped waiting.
             Err(error) => drop(response.send(Err(error))),

@@ -109,7 +109,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// As for [`change_membership`](Self::change_membership).
     pub async fn force_membership(&self, membership: Membership) -> Result<(), Error> {
-        self.administer(AdminRequest::forced(membership).map_err(refused)?)
+        self.submit_admin_request(AdminRequest::Replace { membership }, true)
             .await
     }
 
@@ -192,9 +192,18 @@ impl<S: StateMachine, D> Node<S, D> {
 
     /// Sends an admin request to the driver, and waits for its outcome.
     async fn administer(&self, admin_request: AdminRequest) -> Result<(), Error> {
+        self.submit_admin_request(admin_request, false).await
+    }
+
+    async fn submit_admin_request(
+        &self,
+        admin_request: AdminRequest,
+        is_forced: bool,
+    ) -> Result<(), Error> {
         let (response, receiver) = oneshot::channel();
         self.shared().send(Request::Administer {
             admin_request: Box::new(admin_request),
+            is_forced,
             response,
         })?;
         receiver

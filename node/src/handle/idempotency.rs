@@ -3,14 +3,16 @@
 //! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::convert::identity;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::internal::{Explain, Explanation, RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE};
 use consensus_api::{Error, Index, Payload, StateMachine};
 use futures::FutureExt;
+use futures::future::select;
 use replica::internal::{
-    KEY_RETENTION, KEYS_MAX, KeyAgreement, KeyHeader, KeyedReply, RequestHeader,
+    KEY_RETENTION, KEYS_MAX, KeyHeader, KeyedReply, RequestHeader, keys_not_agreed,
 };
 use tokio::sync::oneshot;
 
@@ -140,8 +142,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Keys are part of the state, so a restored cluster knows the keys of exactly those commands
     /// that it has.
     ///
-    /// The first key of a cluster needs [every member](Self::enable_keys). From then on, no member can
-    /// run a version of quorate before 0.1.3.
+    /// Keys work once [every member has run](Self::enable_keys).
     ///
     /// # Errors
     /// [`KeyedError`]. The members cache the newest 32 MiB of responses, and no response above
@@ -187,13 +188,11 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit(command, request, identity)
     }
 
-    /// Makes the members agree on idempotency keys, unless they have agreed already. The first key
-    /// does that too, but then fails if a member is down. So call this method while all members
-    /// run, for example after the start.
+    /// Waits until the members have agreed on idempotency keys. They do so unasked, as soon as all of
+    /// them run at the same time. A command with a key waits for that agreement too.
     ///
     /// # Errors
-    /// [`Error::Refused`] with the member that does not respond or has an earlier version, or the
-    /// error of a linearizable read.
+    /// [`Error::Refused`] with the member that does not respond, or the error of a linearizable read.
     pub async fn enable_keys(&self) -> Result<(), Error> {
         let shared = &self.shared;
         // This node may not have applied an earlier agreement, or a change of the members.
@@ -201,17 +200,15 @@ impl<S: StateMachine, D> Node<S, D> {
         if let Some(reason) = self.on_applier(|applier| applier.key_refusal()).await? {
             return Err(refused(reason));
         }
-        let began = shared.now();
-        let deadline = began + shared.request_timeout;
-        loop {
-            let step = move |response| Request::AgreeOnKeys(began, response);
-            match shared.call(step).await? {
-                KeyAgreement::Agreed => return Ok(()),
-                KeyAgreement::Pending(_) if shared.now() < deadline => {
-                    shared.sleep(shared.timing.heartbeat / 4).await;
-                }
-                KeyAgreement::Pending(error) | KeyAgreement::Refused(error) => return Err(error),
-            }
+        let has_keys = || shared.status.upgrade(|upgrade| upgrade.agreed.has_keys());
+        let mut status = shared.status.watch();
+        let ended = status.wait_for(|status| status.stopped.is_some() || has_keys());
+        drop(select(pin!(ended), pin!(shared.sleep(shared.request_timeout))).await);
+        let upgrade = shared.call(Request::Upgrade).await?;
+        if upgrade.agreed.has_keys() {
+            Ok(())
+        } else {
+            Err(keys_not_agreed(&upgrade, shared.request_timeout))
         }
     }
 }

@@ -39,8 +39,8 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Returns the random ID of this node's cluster, or of its group on a host. Returns `None`
-    /// until the node has bootstrapped or joined a cluster, and while a member runs a version
-    /// before 0.1.2.
+    /// until the node has bootstrapped or joined a cluster. A cluster that was bootstrapped without
+    /// an ID gets one once all members have run.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.shared.origin.get().map(|origin| origin.id)
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consensus_api::health::Findings;
 use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError, Time};
 use futures::future::BoxFuture;
-use replica::internal::{KeyAgreement, RequestHeader};
+use replica::internal::RequestHeader;
 use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer, Upgrade};
 use tokio::sync::oneshot;
 
@@ -54,6 +54,8 @@ pub(crate) enum Request {
     },
     Administer {
         admin_request: Box<AdminRequest>,
+        /// Whether the leader skips the check that a quorum of the new voters is reachable.
+        is_forced: bool,
         response: oneshot::Sender<Result<(), Error>>,
     },
     /// Runs the node's own work on the applier, without a leader and without budget.
@@ -71,8 +73,6 @@ pub(crate) enum Request {
     Upgrade(oneshot::Sender<Upgrade>),
     /// Proposes the agreement on this version of the state machine.
     FinalizeUpgrade(u32),
-    /// Takes the next step of the agreement on idempotency keys, for a request that began then.
-    AgreeOnKeys(Time, oneshot::Sender<KeyAgreement>),
     Health(HealthRequest),
     Metrics(oneshot::Sender<Counts>),
     /// Logs a warning, and adds it to the node's status.
@@ -216,7 +216,6 @@ impl Request {
             | Self::LogPosition(_)
             | Self::Upgrade(_)
             | Self::FinalizeUpgrade(_)
-            | Self::AgreeOnKeys(..)
             | Self::Health(_)
             | Self::Metrics(_)
             | Self::Warn(_)

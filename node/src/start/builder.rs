@@ -169,8 +169,7 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     ///
     /// Use `join` at every start of this node. Once it has been added, its log lists the members.
     /// Give its transport the address of at least one member, and preferably several; they report
-    /// the other addresses. While any member runs release 0.1.0, give it all addresses, because a
-    /// node accepts no connection from a peer whose address it lacks.
+    /// the other addresses.
     #[must_use]
     #[doc(alias = "learner")]
     pub fn join(mut self) -> Self {

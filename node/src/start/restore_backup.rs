@@ -249,7 +249,7 @@ fn check<S: StateMachine>(backup: &Source, applier: &Applier<S>) -> Result<(), B
         );
         return Err(state_error::<S>(info, Failure(cause)));
     }
-    let supported = ClusterVersion::supported(applier.machine().machine_version());
+    let supported = ClusterVersion::with_machine(applier.machine().machine_version());
     supported
         .check(info.version, "the backup")
         .map_err(|cause| state_error::<S>(info, cause.into()))

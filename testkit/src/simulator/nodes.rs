@@ -516,7 +516,10 @@ impl<E: Engine> Simulation<E> {
                     }
                     self.schedule_for_node(at, soon + delay, NodeEvent::WriteChunk(write));
                 }
-                Action::AnswerSnapshot(..) | Action::SetAddress(..) | Action::SetStore(..) => {}
+                Action::AnswerSnapshot(..)
+                | Action::SetAddress(..)
+                | Action::SuggestAddress(..)
+                | Action::SetStore(..) => {}
             }
         }
         self.enqueue_work(at, out.apply, out.reads);

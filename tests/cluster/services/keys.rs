@@ -55,7 +55,7 @@ async fn assert_replayed<S: Service>(node: &Node<S>, number: u64, position: usiz
     assert_eq!((retry.response.0, retry.is_replayed), (position, true));
 }
 
-/// Waits until the first key is refused for `reason`, and asserts that the level has not risen.
+/// Waits until the first key is refused for `reason`.
 async fn assert_refused<S: Service>(node: &Node<S>, reason: &str) {
     eventually("the refusal", async || {
         match node.propose_with_key(key(1), Command::Add(1)).await {
@@ -68,8 +68,6 @@ async fn assert_refused<S: Service>(node: &Node<S>, reason: &str) {
         }
     })
     .await;
-    // Leaderless Paxos raises the level for its membership changes.
-    assert!(node.upgrade().agreed.core == 1 || node.status().is_leaderless());
 }
 
 pub(crate) async fn retries_on_all_members_apply_once_and_share_response<E: Engine>() {
@@ -77,7 +75,6 @@ pub(crate) async fn retries_on_all_members_apply_once_and_share_response<E: Engi
     let mut cluster = setup.start(<Jobs>::default);
     let nodes = cluster.nodes();
     eventually("a read", async || nodes[0].read(|_| ()).await).await;
-    assert!(nodes[0].upgrade().agreed.core == 1 || !E::CAPABILITIES.leader);
     let attempts = nodes.iter().chain(nodes).map(|node| add(node, 1));
     assert_eq!(join_all(attempts).await, [1; 6]);
     let reused = settle(&nodes[1], key(1), Command::Add(2)).await;
@@ -210,28 +207,27 @@ pub(crate) async fn changes_replay_and_recovery_omit_retries_of_keys<E: Engine>(
     node.shutdown().await;
 }
 
-pub(crate) async fn first_key_waits_for_stopped_member_and_for_finalize<E: Engine>() {
-    let config = NodeConfig::default()
-        .manual_finalize(true)
-        .request_timeout(Duration::from_secs(2));
+pub(crate) async fn first_key_needs_neither_all_members_nor_finalize<E: Engine>() {
     let setup = ClusterSetup::<E>::new("jobs", [1, 2, 3])
-        .config(config)
+        .config(NodeConfig::default().manual_finalize(true))
         .on_files();
     let mut cluster = setup.start(<Jobs>::default);
     for node in cluster.nodes() {
-        eventually("a read", async || node.read(|_| ()).await).await;
+        let is_agreed = async || {
+            (node.upgrade().agreed.core == 2)
+                .then_some(())
+                .ok_or("level 1")
+        };
+        eventually("the agreement", is_agreed).await;
     }
-    cluster.stop(3).await;
-    assert_refused(cluster.node(1), "node 3 has not reported").await;
     cluster.stop_all().await;
     let mut cluster = setup.start(|| Jobs::<false> {
         version: 1,
         ..Jobs::default()
     });
-    assert_refused(cluster.node(1), "quorate upgrade finalize").await;
-    let finalize = async || cluster.node(2).finalize_upgrade(1).await;
-    eventually("the finalization", finalize).await;
+    cluster.stop(3).await;
     assert_eq!(add(cluster.node(1), 1).await, 1);
+    assert!(cluster.node(1).upgrade().awaits_finalize);
     cluster.stop_all().await;
 }
 
@@ -285,7 +281,7 @@ impl StateMachine for Persistent {
     snapshot_with_serde!();
 }
 
-pub(crate) async fn key_for_persistent_machine_is_refused_without_agreement<E: Engine>() {
+pub(crate) async fn key_for_persistent_machine_is_refused<E: Engine>() {
     let node = ClusterSetup::<E>::new("jobs", [1]).start_node(1, Persistent);
     assert_refused(&node, "implement `DiskStateMachine`").await;
     node.shutdown().await;

@@ -84,27 +84,6 @@ async fn forwarded_entry_above_send_limit_is_refused_with_remedy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forwarder_of_earlier_release_gets_definite_refusal() {
-    let test = "forwarder_of_earlier_release_gets_definite_refusal";
-    if !can_take(test, Needs::Leader) {
-        return;
-    }
-    let network = LocalNetwork::new();
-    let nodes = IDS.map(|id| {
-        let mut transport = restricted(&network, id);
-        if id == 2 {
-            transport = transport.of_earlier_release();
-        }
-        start_node(id, config_of(id), MemoryLog::new(), transport)
-    });
-    settle(&nodes).await;
-    let result = nodes[1].propose(command(LARGE)).await;
-    assert_eq!(result, Err(Error::StorageFull));
-    assert_eq!(nodes[1].propose(command(1 << 20)).await, Ok(()));
-    assert_eq!(sizes(&nodes[1]).await, Ok(vec![1 << 20]));
-}
-
-#[tokio::test(start_paused = true)]
 async fn unsendable_entry_is_problem_of_sender_until_it_is_sent() {
     let test = "unsendable_entry_is_problem_of_sender_until_it_is_sent";
     if !can_take(test, Needs::LeadershipTransfer) {

@@ -32,12 +32,12 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn hello_matches_golden_bytes() {
     let expected = "
-        71460001 01000000 65000000 00000000 00000000 00000000 80fb637b 786d0823
+        71460001 01000000 65000000 00000000 00000000 00000000 3f345702 758ba0a7
         01010000 00000001
         0100000000000000 0200000000000000
         7766554433221100efcdab8967452301 cefaedfe00000000
         07 6f726368617264 04 72616674
-        01000000 00000000
+        05000000 00000000
         0000000000000000 0000000000000000 0000000000000000 0000000000000000";
     let bytes = FrameEncoder::new().encode_frame(Kind::Hello, hello().encode().into());
     assert_eq!(hex(&bytes), expected.split_whitespace().collect::<String>());
@@ -48,7 +48,7 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
     let hello = hello().with_proof([0xab; NONCE_BYTES]).encode();
     assert_eq!(
         hex(&hello[61..]),
-        format!("0300000002000000{}", "ab".repeat(32))
+        format!("0700000002000000{}", "ab".repeat(32))
     );
     let secret = Secret::new("sixteen bytes ok").unwrap();
     let proof = secret
@@ -56,8 +56,8 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
         .proof(Side::Caller, &hello, b"the answer");
     let bytes = FrameEncoder::new().encode_frame(Kind::Proof, Bytes::copy_from_slice(&proof));
     let expected = "
-        71460006 01000000 20000000 00000000 00000000 00000000 cdc66287 b8d22b2a
-        535609ec4338da5a9302fe1ea8ec448a 8b2ad233268aa35a0ee7cd70b62f685a";
+        71460006 01000000 20000000 00000000 00000000 00000000 25e11967 ccbb6292
+        7d46aae613b47ec9efdd148b63dfccd5 c5ade48ced28729a875d497a18447130";
     assert_eq!(hex(&bytes), expected.split_whitespace().collect::<String>());
 }
 
@@ -187,7 +187,6 @@ fn negotiation_is_symmetric() {
         version: 4,
         frame_bytes_max: 60,
         proofs: false,
-        has_large_path: false,
     };
     assert_eq!(peer_hello.agree(&local_hello), Ok(agreement));
     assert_eq!(local_hello.agree(&peer_hello), Ok(agreement));

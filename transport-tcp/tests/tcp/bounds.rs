@@ -86,7 +86,6 @@ async fn frames_above_own_limit_are_received_and_forwarded() {
     );
 }
 
-/// Earlier versions accept no more than their option allows, and announce that limit.
 #[tokio::test]
 async fn frame_above_peer_limit_is_refused() {
     let (mut a, b) = Member::dialling(config()).await;

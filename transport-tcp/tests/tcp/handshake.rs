@@ -10,7 +10,7 @@ use consensus_api::{
 use tokio::net::TcpListener;
 
 use crate::member::{Member, config, frame, identity, listen};
-use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello, offering_large};
+use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
 
 /// Long enough for several further attempts, which must not be reported.
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
@@ -333,7 +333,7 @@ async fn outbound_incompatible_version_is_refused() {
     let port = a.tcp.local_addr().port().to_le_bytes();
     assert_eq!(
         raw_peer.read_frame().await.unwrap().head,
-        [&offering_large(hello([1, 1], &me, 2))[..], &port].concat()
+        [&hello([1, 1], &me, 2)[..], &port].concat()
     );
     raw_peer
         .write(&RawFrame::hello(&hello([7, 9], &identity(2), 1)).bytes())
@@ -344,6 +344,40 @@ async fn outbound_incompatible_version_is_refused() {
         reason.contains("node 2 speaks the protocol versions 7 to 9"),
         "{reason}"
     );
+    assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::Version));
+    raw_peer.wait_closed().await;
+}
+
+/// Returns the hello of node 2 as release 0.1.2 sends it, without the feature `large`.
+fn hello_of_0_1_2() -> RawFrame {
+    let mut hello = hello([1, 1], &identity(2), 1);
+    let offers_at = hello.len() - (4 + 4 + 32);
+    hello[offers_at] = 1;
+    RawFrame::hello(&hello)
+}
+
+const UPGRADE_ADVICE: &str = "node 2 runs a version of quorate before 0.1.3, and node 1 refuses it; upgrade all members to 0.1.3 first";
+
+#[tokio::test]
+async fn inbound_release_before_0_1_3_is_refused_with_advice() {
+    let (mut a, address, _reserved_port) = Member::alone().await;
+    let mut raw_peer = RawPeer::dial(address).await;
+    raw_peer.write(&hello_of_0_1_2().bytes()).await;
+    let refusal = raw_peer.read_frame().await.unwrap();
+    assert_eq!(refusal.kind, REFUSAL);
+    assert_eq!(&refusal.head[1..], UPGRADE_ADVICE.as_bytes());
+    assert_eq!(a.refusal().await.1, UPGRADE_ADVICE);
+    assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::Version));
+}
+
+#[tokio::test]
+async fn outbound_release_before_0_1_3_is_refused_with_advice() {
+    let (mut a, listener) = Member::dialling(config()).await;
+    let (stream, _) = listener.accept().await.unwrap();
+    let mut raw_peer = RawPeer { stream };
+    assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
+    raw_peer.write(&hello_of_0_1_2().bytes()).await;
+    assert_eq!(a.refusal().await.1, UPGRADE_ADVICE);
     assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::Version));
     raw_peer.wait_closed().await;
 }

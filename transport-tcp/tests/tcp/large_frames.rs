@@ -3,7 +3,7 @@
 use consensus_api::{Lane, NodeId, Transport, TransportEvent};
 
 use crate::member::{Member, config, frame, identity};
-use crate::raw_peer::{MESSAGE, RawFrame, RawPeer, hello, offering_large};
+use crate::raw_peer::{MESSAGE, RawFrame, RawPeer, hello};
 
 /// The offset of the purpose in a hello.
 const PURPOSE_AT: usize = 2;
@@ -18,13 +18,13 @@ async fn next_message(peer: &mut RawPeer) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn large_path_to_peer_with_feature_is_own_connection() {
+async fn large_path_is_own_connection() {
     let (mut member, listener) = Member::dialling(config()).await;
     let accept = async |purpose| {
         let (stream, _) = listener.accept().await.unwrap();
         let mut peer = RawPeer { stream };
         assert_eq!(peer.read_frame().await.unwrap().head[PURPOSE_AT], purpose);
-        let mut hello = offering_large(hello([1, 1], &identity(2), 1));
+        let mut hello = hello([1, 1], &identity(2), 1);
         hello[PURPOSE_AT] = purpose;
         peer.write(&RawFrame::hello(&hello).bytes()).await;
         peer
@@ -35,13 +35,4 @@ async fn large_path_to_peer_with_feature_is_own_connection() {
     member.send(2, Lane::Data, &frame(b"small"));
     assert_eq!(next_message(&mut consensus).await, b"small");
     assert_eq!(next_message(&mut accept(2).await).await, b"large");
-}
-
-#[tokio::test]
-async fn large_path_to_peer_without_feature_is_data_lane() {
-    let (mut member, listener) = Member::dialling(config()).await;
-    let mut consensus = RawPeer::accept(&listener, &identity(2), 1).await;
-    member.until(&TransportEvent::Connected(NodeId(2))).await;
-    member.tcp.send_large(NodeId(2), frame(b"large")).unwrap();
-    assert_eq!(next_message(&mut consensus).await, b"large");
 }

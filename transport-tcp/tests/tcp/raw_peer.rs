@@ -89,16 +89,9 @@ pub(crate) fn hello(versions: [u8; 2], me: &Identity, to: u64) -> Vec<u8> {
         out.push(name.len() as u8);
         out.extend(name.as_bytes());
     }
-    out.extend(1u32.to_le_bytes()); // offers to skip frames of other groups
+    out.extend(5u32.to_le_bytes()); // offers the features `groups` and `large`
     out.extend([0; 4 + 32]); // no required features, and a zero nonce
     out
-}
-
-/// Adds the offer of a connection for large frames to the payload of a hello.
-pub(crate) fn offering_large(mut hello: Vec<u8>) -> Vec<u8> {
-    let offers_at = hello.len() - (4 + 4 + 32);
-    hello[offers_at] |= 4;
-    hello
 }
 
 /// A TCP connection on which a test sends and receives raw frames.

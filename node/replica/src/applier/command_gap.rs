@@ -15,8 +15,7 @@ pub(super) struct CommandGap {
     pub(super) upto: Index,
 }
 
-/// Appends the position after the last command: `u64` index and `u32` offset. Earlier releases
-/// ignore these bytes.
+/// Appends the position after the last command: `u64` index and `u32` offset.
 pub(super) fn put_commands_end(end: ChangePosition, out: &mut impl BufMut) {
     out.put_u64_le(end.index.0);
     out.put_u32_le(end.offset);
@@ -24,7 +23,7 @@ pub(super) fn put_commands_end(end: ChangePosition, out: &mut impl BufMut) {
 
 /// Decodes the position after the last command of the state at entry `applied`. Earlier releases
 /// have not stored the position.
-pub(super) fn get_commands_end(from: &mut Bytes, applied: Index) -> ChangePosition {
+pub(crate) fn get_commands_end(from: &mut Bytes, applied: Index) -> ChangePosition {
     let mut get = || {
         Some(ChangePosition {
             index: Index(from.try_get_u64_le().ok()?),

@@ -13,7 +13,7 @@ use consensus_api::internal::database::DigestFn;
 use consensus_api::{Entry, Failure, Index, Snapshot};
 
 use crate::applier::{AnyApplier, catch_panic};
-use crate::legacy::reserved_sessions::has_marker;
+use crate::format::reserved_sessions::has_marker;
 use crate::origin::initial_state::Digesting;
 
 /// The random bytes that mark the log position of a comparison.

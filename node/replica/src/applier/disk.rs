@@ -38,10 +38,10 @@ use crate::applier::machine::AnyDatabase;
 use crate::applier::sessions::{Limits, Sessions};
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::cluster_version::ClusterVersion;
-use crate::legacy::agreement::Agreement;
-use crate::legacy::reserved_sessions::has_marker;
+use crate::format::agreement::Agreement;
+use crate::format::reserved_sessions::has_marker;
+use crate::format::snapshot_header::SnapshotHeader;
 use crate::reply::{AnyReply, BoxedReply, ReplySink};
-use crate::snapshot_header::SnapshotHeader;
 
 /// The key of the progress record, which says where to continue after a restart.
 const PROGRESS_KEY: u32 = FIRST_RECORD_KEY;

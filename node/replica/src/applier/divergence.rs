@@ -49,8 +49,7 @@ impl DivergenceDetector {
     }
 
     /// Returns whether a digest is due after entry `index`. No digest is due after a `Digest`
-    /// entry, because an idle cluster with a short interval would write digests forever. Release
-    /// 0.1.0 also computes a digest there, which is never compared.
+    /// entry, because an idle cluster with a short interval would write digests forever.
     pub(crate) const fn is_due(&self, index: Index) -> bool {
         self.interval > 0
             && index.0.is_multiple_of(self.interval)

@@ -19,12 +19,11 @@ use sha2::{Digest, Sha256};
 use crate::applier::command_gap::put_commands_end;
 use crate::applier::{AnyApplier, catch_panic};
 use crate::cluster_version::ClusterVersion;
-use crate::legacy::unique_session::SessionIdKind;
-use crate::message::state_checksum::StateChecksum;
+use crate::format::snapshot_header::SnapshotHeader;
+use crate::format::unique_session::SessionIdKind;
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::initial_state::{Digesting, InitialState};
 use crate::origin::{Origin, SharedOrigin};
-use crate::snapshot_header::SnapshotHeader;
 
 /// Bit that is set in the offset of a unique session ID. No command offset in an entry has this
 /// bit.
@@ -32,6 +31,21 @@ const UNIQUE_BIT: u32 = 1 << 31;
 
 /// The index of the snapshot that holds the initial state passed to the builder.
 const INITIAL_STATE_INDEX: Index = Index(1);
+
+/// A writer that records whether all bytes are zeros. Such a snapshot is *blank*: its numbers are 0
+/// and its lists are empty.
+struct OnlyZeros(bool);
+
+impl io::Write for OnlyZeros {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 &= bytes.iter().all(|byte| *byte == 0);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 impl AnyApplier {
     /// Returns the ID of the cluster, if it is known.
@@ -191,12 +205,8 @@ impl AnyApplier {
         self.machine_cluster.is_some() && self.machine_cluster == self.cluster_id()
     }
 
-    /// Returns the digest of the state that was passed to the builder, and the checksum that
-    /// version 0.1.1 compares.
-    pub(crate) fn initial_state(
-        &self,
-        keeps_snapshots: bool,
-    ) -> Result<(InitialState, Option<StateChecksum>), Failure> {
+    /// Returns the digest of the state that was passed to the builder.
+    pub(crate) fn initial_state(&self, keeps_snapshots: bool) -> Result<InitialState, Failure> {
         let index = if keeps_snapshots {
             INITIAL_STATE_INDEX
         } else {
@@ -208,20 +218,18 @@ impl AnyApplier {
                 content,
                 ..InitialState::BLANK
             });
-            return Ok((state.unwrap_or(InitialState::BLANK), None));
+            return Ok(state.unwrap_or(InitialState::BLANK));
         }
-        let checksum = catch_panic(|| Ok(StateChecksum::of(self.machine.snapshot_at(0))?)).ok();
-        if checksum.is_some_and(StateChecksum::is_blank) {
-            return Ok((InitialState::BLANK, checksum));
+        let mut zeros = OnlyZeros(true);
+        let written = catch_panic(|| Ok(self.machine.snapshot_at(0).write_to(&mut zeros)?));
+        if written.is_ok() && zeros.0 {
+            return Ok(InitialState::BLANK);
         }
-        Ok((
-            InitialState {
-                index,
-                content: self.content_digest()?,
-                ..InitialState::BLANK
-            },
-            checksum,
-        ))
+        Ok(InitialState {
+            index,
+            content: self.content_digest()?,
+            ..InitialState::BLANK
+        })
     }
 
     /// Returns the digest of the state that was restored from a snapshot.

@@ -10,7 +10,7 @@ use consensus_api::{LogTime, StateMachine};
 use crate::applier::sessions::{Limits, Sessions};
 use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
-use crate::snapshot_header::SnapshotHeader;
+use crate::format::snapshot_header::SnapshotHeader;
 
 /// Returns the version that [`write_initial_snapshot`] records for `machine`.
 pub fn initial_version(machine: &impl StateMachine) -> ClusterVersion {

@@ -22,8 +22,8 @@ use consensus_api::{ApplyContext, Failure, LogTime};
 use crate::applier::keys::paged_queue::{PAGE_BYTES, PagedQueue};
 pub(crate) use crate::applier::keys::records::StoredKeys;
 use crate::applier::{AnyApplier, OpenTransaction};
+use crate::format::request_header::{KeyHash, KeyHeader};
 use crate::reply::KeyedReply;
-use crate::request_header::{KeyHash, KeyHeader};
 
 /// The log time for which a key is remembered after its command was applied.
 pub const KEY_RETENTION: Duration = Duration::from_secs(60 * 60);

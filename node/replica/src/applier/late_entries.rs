@@ -24,7 +24,7 @@ pub struct LateRange {
 
 /// Disjoint ranges in log order. Each entry outside of them was applied at its own timestamp.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct LateEntries(Vec<LateRange>);
+pub(crate) struct LateEntries(Vec<LateRange>);
 
 impl LateEntries {
     /// Returns the range that has the entry `index`.
@@ -77,8 +77,7 @@ impl LateEntries {
         self.0.retain(|range| range.last > index);
     }
 
-    /// Appends a `u32` count, and the four `u64` fields of each range. Earlier releases ignore
-    /// these bytes.
+    /// Appends a `u32` count, and the four `u64` fields of each range.
     pub(super) fn encode(&self, out: &mut impl BufMut) {
         out.put_u32_le(self.0.len() as u32);
         for range in &self.0 {
@@ -91,7 +90,7 @@ impl LateEntries {
 
     /// Decodes the list of the state at entry `applied` and log time `time`. Earlier releases have
     /// not stored the list, so any of their entries may be late.
-    pub(super) fn decode(from: &mut Bytes, applied: Index, time: LogTime) -> Self {
+    pub(crate) fn decode(from: &mut Bytes, applied: Index, time: LogTime) -> Self {
         let mut stored = || {
             let count = from.try_get_u32_le().ok()?;
             let range = |_| {

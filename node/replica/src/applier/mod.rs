@@ -5,9 +5,9 @@
 //! members support, as the log records it. A snapshot's *mark* names its last entry, and the
 //! membership as of that entry.
 
-mod command_gap;
+pub(crate) mod command_gap;
 pub(crate) mod comparison;
-mod control;
+pub(crate) mod control;
 pub(crate) mod disk;
 pub(crate) mod divergence;
 mod executor;
@@ -36,10 +36,10 @@ use consensus_api::internal::Cancellation;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
     ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation,
-    Incompatibility, Index, LogTime, Membership, SessionOp, SnapshotMark, StateMachine, Wire,
+    Incompatibility, Index, LogTime, Membership, SessionOp, SnapshotMark, StateMachine,
 };
 
-use crate::applier::command_gap::{CommandGap, get_commands_end};
+use crate::applier::command_gap::CommandGap;
 use crate::applier::comparison::Comparison;
 use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
@@ -56,14 +56,15 @@ pub use crate::applier::typed::Applier;
 use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
 use crate::control_entry::Announcement;
-use crate::legacy::agreement::Agreement;
-use crate::legacy::reserved_sessions::InternalRequest;
+use crate::format::agreement::Agreement;
+use crate::format::request_header::RequestHeader;
+use crate::format::reserved_sessions::InternalRequest;
+use crate::format::snapshot_extension::Extension;
+use crate::format::snapshot_header::SnapshotHeader;
 use crate::origin::initial_state::Digesting;
 use crate::origin::{Origin, SharedOrigin};
 use crate::panics::caught;
 use crate::reply::{Reply, ReplySink, SessionAnswer};
-use crate::request_header::RequestHeader;
-use crate::snapshot_header::SnapshotHeader;
 
 /// The implementation of [`Applier`], for a state machine of any type.
 ///
@@ -146,7 +147,7 @@ impl<S: StateMachine> AnyApplier<S> {
             incompatibility: None,
             cancellation: Cancellation::default(),
             version: ClusterVersion::default(),
-            supported_version: ClusterVersion::supported(machine.machine_version()),
+            supported_version: ClusterVersion::with_machine(machine.machine_version()),
             machine,
             divergence: DivergenceDetector::new(0),
             comparisons: Vec::new(),
@@ -667,11 +668,7 @@ impl AnyApplier {
             self.keys.clear();
         }
         let keys = self.keys.read_from(header.version, from)?;
-        let sessions = if header.has_sessions {
-            Sessions::restore(limits, from)?
-        } else {
-            Sessions::new(limits)
-        };
+        let sessions = Sessions::restore(limits, from)?;
         if self.disk.is_some() {
             self.late.split_after(mark.index, header.time);
             return self.restore_database(mark, &header, sessions, keys, from);
@@ -733,35 +730,6 @@ impl AnyApplier {
         self.generation = mark.generation;
         self.membership = mark.membership;
         Ok(())
-    }
-}
-
-/// The decoded extension of a [`SnapshotHeader`].
-struct Extension {
-    control: ControlState,
-    skipped: Skipped,
-    commands_end: ChangePosition,
-    late: LateEntries,
-}
-
-impl Extension {
-    /// Decodes the extension of the snapshot of entry `index`.
-    fn decode(header: &SnapshotHeader, index: Index) -> Result<Self, Failure> {
-        let mut control = ControlState::default();
-        let mut skipped = Skipped::after(index);
-        let mut from = header.extension.clone();
-        if !from.is_empty() {
-            let cut_short = || Failure("the header of the snapshot is cut short".to_owned());
-            control = ControlState::take(&mut from).map_err(|_| cut_short())?;
-            skipped = Skipped::default();
-            skipped.extend_from(&mut from).map_err(|_| cut_short())?;
-        }
-        Ok(Self {
-            control,
-            skipped,
-            commands_end: get_commands_end(&mut from, index),
-            late: LateEntries::decode(&mut from, index, header.time),
-        })
     }
 }
 

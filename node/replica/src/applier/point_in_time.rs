@@ -12,7 +12,7 @@ use consensus_api::{Snapshot, SnapshotMark};
 use crate::applier::keys::KeyQueues;
 use crate::applier::sessions::SessionsSnapshot;
 use crate::applier::verification::Verifier;
-use crate::snapshot_header::SnapshotHeader;
+use crate::format::snapshot_header::SnapshotHeader;
 
 /// A snapshot of the state machine and the sessions at one log index, ready to be written.
 pub struct PointInTime<T> {

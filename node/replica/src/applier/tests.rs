@@ -288,19 +288,6 @@ fn restore_frees_old_sessions_before_reading_new_sessions() {
     );
 }
 
-#[test]
-fn restore_format_without_sessions_succeeds() {
-    let mut bytes = [1_u64.to_le_bytes(), 77_u64.to_le_bytes()].concat();
-    bytes.extend_from_slice(&[12, 0]);
-    let mut applier = applier();
-    let mark = SnapshotMark {
-        index: Index(9),
-        ..SnapshotMark::default()
-    };
-    applier.restore(mark, &mut &bytes[..]).unwrap();
-    assert_eq!((applier.machine().0, applier.applied()), (12, Index(9)));
-}
-
 /// A state machine that persists its own state after each entry.
 #[derive(Default)]
 struct Persistent {

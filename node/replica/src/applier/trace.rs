@@ -13,7 +13,7 @@ use consensus_api::{ApplyContext, Entry, EntryKind, Failure, LogTime, ProposalId
 
 use crate::applier::{AnyApplier, OpenTransaction};
 use crate::cluster_version::ClusterVersion;
-use crate::legacy::agreement::Agreement;
+use crate::format::agreement::Agreement;
 use crate::reply::{AnyReply, AnyResponse, Reply, ReplySink};
 
 /// A command with its context and its response.

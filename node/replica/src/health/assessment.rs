@@ -12,7 +12,7 @@ use consensus_api::{Index, NodeId};
 
 use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of};
 use crate::health::text::{approximate, node_list};
-use crate::health::{Contact, Health, MemberHealth, MemberReport, Problem, problem};
+use crate::health::{Contact, Health, MemberHealth, Problem, problem};
 
 const CHECK_NETWORK: &str =
     "check the members' addresses, the network and the firewalls, in both directions";
@@ -322,24 +322,18 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
 }
 
 fn version_skew(health: &Health) -> Option<Condition> {
-    let describe = |report: Option<&MemberReport>| match report
-        .and_then(|report| Some((report.version.as_ref()?, report.machine_version)))
-    {
-        Some((version, machine)) => {
-            format!("quorate {version} with version {machine} of the state machine")
-        }
-        None => "an earlier release".to_owned(),
-    };
     let mut versions: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    for member in health
-        .members
-        .iter()
-        .filter(|member| member.contact != Contact::Silent)
-    {
+    for report in health.reports() {
+        let Some(version) = &report.version else {
+            continue;
+        };
+        let machine = report.machine_version;
         versions
-            .entry(describe(member.report()))
+            .entry(format!(
+                "quorate {version} with version {machine} of the state machine"
+            ))
             .or_default()
-            .push(member.node);
+            .push(report.node);
     }
     let described: Vec<String> = versions
         .iter()

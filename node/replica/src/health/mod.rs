@@ -113,7 +113,7 @@ impl MemberHealth {
 
 impl Health {
     /// Returns the health that follows from a node's `status` alone. Use it for a node that cannot
-    /// run a health check, because it has stopped or runs an earlier release. A member lags if it
+    /// run a health check, for example because it has stopped. A member lags if it
     /// lacks the entry `committed`. All problems start at `now`.
     pub fn from_status(status: &Status, committed: Index, now: LogTime) -> Self {
         survey::from_status(status, committed, now)

@@ -57,7 +57,7 @@ pub struct MemberReport {
     /// The problems that the member finds without asking other members.
     pub problems: Vec<Problem>,
     /// The agreed version of the state machine, as far as the member has applied its log. `None`
-    /// for a release before 0.1.3.
+    /// in a report that is derived from a status.
     #[serde(skip)]
     pub agreed_version: Option<u32>,
     /// The member's option [`manual_finalize`](crate::NodeConfig#structfield.manual_finalize).
@@ -161,7 +161,7 @@ impl MemberReport {
         self.append_upgrade(postcard::to_stdvec(self).unwrap_or_default())
     }
 
-    /// Decodes a report. Also returns the further bytes, which earlier releases ignore.
+    /// Decodes a report. Also returns the further bytes.
     pub(crate) fn decode(bytes: &[u8]) -> Result<(Self, &[u8]), MessageError> {
         let (report, rest) = postcard::take_from_bytes::<Self>(bytes)
             .map_err(|_| MessageError("an invalid health report"))?;

@@ -14,7 +14,6 @@ use consensus_api::quorum::majority;
 use consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, StoreId, Time};
 
 use crate::health::{Contact, Health, MemberHealth, MemberReport, assessment};
-use crate::peer_support::{Features, PeerSupport};
 use crate::status::Status;
 
 /// The reports that a health check has collected so far.
@@ -27,8 +26,20 @@ pub(crate) struct RunningCheck {
     target: Index,
     /// The engine's quorum size, if it may differ from a majority.
     pub(crate) voters_needed: Option<usize>,
+    pub(crate) inquiry: Inquiry,
     /// The newest report of each member, with the offset of its wall clock.
     reports: BTreeMap<NodeId, (MemberReport, ClockOffset)>,
+}
+
+/// Whether the observer has asked the other members, which decides what their silence means.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Inquiry {
+    /// A member without a report does not respond.
+    Made,
+    /// The observer is bootstrapping or has stopped. Only a connection shows that a member runs.
+    Impossible,
+    /// Only the observer's status is known. A member runs unless its connection shows otherwise.
+    Omitted,
 }
 
 /// The lowest and the highest possible offset of a member's wall clock from the observer's.
@@ -57,6 +68,7 @@ impl RunningCheck {
             started_at: now,
             target: Index::ZERO,
             voters_needed: None,
+            inquiry: Inquiry::Made,
             reports: BTreeMap::new(),
         }
     }
@@ -77,14 +89,10 @@ impl RunningCheck {
     }
 
     /// Returns whether the check still waits for `node`.
-    pub(crate) fn waits_for(&self, node: NodeId, status: &Status, support: &PeerSupport) -> bool {
+    pub(crate) fn waits_for(&self, node: NodeId, status: &Status) -> bool {
         match self.reports.get(&node) {
             Some((report, _)) => report.commit.min(report.applied) < self.target,
-            None if reach(status, node) == Some(ConnectionState::Closed) => false,
-            None if supports_health(support, node) == Some(false) => {
-                self.known_lag(node, status) > 0
-            }
-            None => true,
+            None => reach(status, node) != Some(ConnectionState::Closed),
         }
     }
 
@@ -93,7 +101,6 @@ impl RunningCheck {
         &self,
         status: &Status,
         peers: &KnownPeers,
-        support: &PeerSupport,
         skew_max: Duration,
         wall: LogTime,
     ) -> Health {
@@ -118,7 +125,7 @@ impl RunningCheck {
             checked_at: wall,
             members: nodes
                 .into_iter()
-                .map(|node| self.member(node, status, peers, support, skew_max))
+                .map(|node| self.member(node, status, peers, skew_max))
                 .collect(),
             problems: Vec::new(),
             warnings: Vec::new(),
@@ -135,7 +142,6 @@ impl RunningCheck {
         node: NodeId,
         status: &Status,
         peers: &KnownPeers,
-        support: &PeerSupport,
         skew_max: Duration,
     ) -> MemberHealth {
         let report = self.reports.get(&node).map(|(report, _)| report);
@@ -162,15 +168,15 @@ impl RunningCheck {
         };
         let is_connected = match connection {
             Some(connection) => connection.reach == ConnectionState::Open && connection.calls,
-            None => supports_health(support, node) == Some(false),
+            None => self.inquiry == Inquiry::Omitted,
         };
+        // A process on another store accepts no query.
+        let is_asked = self.inquiry == Inquiry::Made && known.other_store.is_none();
         let contact = match report {
             Some(report) => Contact::Reported(Box::new(report.clone())),
-            None if is_connected && supports_health(support, node) != Some(true) => {
-                Contact::Connected {
-                    is_lag_known: status.peers.iter().any(|progress| progress.peer == node),
-                }
-            }
+            None if is_connected && !is_asked => Contact::Connected {
+                is_lag_known: status.peers.iter().any(|progress| progress.peer == node),
+            },
             None => Contact::Silent,
         };
         let behind = |index: Index, of: Index| of.0.saturating_sub(index.0);
@@ -224,14 +230,12 @@ pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> He
     let mut check = RunningCheck::new(0, Time::ZERO);
     check.record(MemberReport::from_status(status, now), Time::ZERO, now);
     check.target = committed;
-    // Without connection states, nothing shows that a member is absent.
-    let mut unasked = PeerSupport::default();
-    if status.stopped.is_none() {
-        for peer in status.membership.members() {
-            unasked.record(peer, Features::default(), &status.membership);
-        }
-    }
-    let mut health = check.finish(status, &KnownPeers::new(), &unasked, Duration::MAX, now);
+    check.inquiry = if status.stopped.is_none() {
+        Inquiry::Omitted
+    } else {
+        Inquiry::Impossible
+    };
+    let mut health = check.finish(status, &KnownPeers::new(), Duration::MAX, now);
     health.warnings = status
         .warnings
         .iter()
@@ -247,12 +251,6 @@ fn reach(status: &Status, node: NodeId) -> Option<ConnectionState> {
         .iter()
         .find(|connection| connection.peer == node)
         .map(|connection| connection.reach)
-}
-
-/// Returns whether `node` responds to health queries, if that is known. An outdated report counts,
-/// so that a peer that has stopped responding is not taken for an earlier release.
-pub(crate) fn supports_health(support: &PeerSupport, node: NodeId) -> Option<bool> {
-    Some(support.last_reported(node)?.health)
 }
 
 /// Replaces an unspecified host in `client` by the host of `peer`.

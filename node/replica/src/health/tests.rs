@@ -13,7 +13,6 @@ use crate::config::NodeConfig;
 use crate::health::local::{SlowSyncs, add_findings};
 use crate::health::survey::{KnownPeers, RunningCheck};
 use crate::health::{Contact, Health, MemberReport, Problem};
-use crate::peer_support::{Features, PeerSupport};
 use crate::status::Status;
 
 const DAY_MS: u64 = 86_400_000;
@@ -232,19 +231,11 @@ fn survey_target_is_commit_index_of_first_reports() {
             NOW,
         )
     };
-    let features = Features {
-        health: true,
-        ..Features::default()
-    };
-    let mut support = PeerSupport::default();
-    for node in [2, 3] {
-        support.record(NodeId(node), features, &status(1).membership);
-    }
     let mut check = RunningCheck::new(1, Time::ZERO);
     for (node, commit) in [(1, 9), (2, 12), (3, 12), (2, 50), (3, 50)] {
         check.record(report(node, commit), Time::ZERO, NOW);
     }
-    let health = check.finish(&status(1), &KnownPeers::new(), &support, Duration::MAX, NOW);
+    let health = check.finish(&status(1), &KnownPeers::new(), Duration::MAX, NOW);
     assert_eq!(
         health
             .members
@@ -255,7 +246,7 @@ fn survey_target_is_commit_index_of_first_reports() {
     );
     check.record(report(1, 12), Time::ZERO, NOW);
     assert!(
-        !check.waits_for(NodeId(1), &status(1), &support),
+        !check.waits_for(NodeId(1), &status(1)),
         "later commits do not move the target"
     );
 }
@@ -302,10 +293,10 @@ fn report_encoding_is_stable_and_ignores_appended_fields() {
         });
     });
     let mut bytes = report.encode();
-    let (released, upgrade) = bytes.split_at(86);
-    assert_eq!(crc32c::crc32c(released), 3_485_870_762);
+    let (fields, upgrade) = bytes.split_at(86);
+    assert_eq!(crc32c::crc32c(fields), 3_485_870_762);
     assert_eq!(upgrade, [0]);
-    assert_eq!(MemberReport::decode(released).unwrap().0, report);
+    assert_eq!(MemberReport::decode(fields).unwrap().0, report);
     bytes.push(7);
     assert_eq!(MemberReport::decode(&bytes).unwrap().0, report);
 }

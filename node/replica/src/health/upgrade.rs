@@ -1,6 +1,6 @@
 //! The progress of an upgrade in a [`Health`], and the encoding of the fields that it needs.
 //!
-//! Those fields follow the encoding of release 0.1.2, whose receivers ignore further bytes. The
+//! Those fields are appended to the encoding of the other fields. The
 //! *agreed version* is the version that all members support, as the log records it.
 
 use crate::health::{Contact, Health, MemberHealth, MemberReport};
@@ -36,8 +36,8 @@ impl MemberReport {
 }
 
 impl Health {
-    /// Returns the agreed version of the state machine. Returns `None` if no member of release
-    /// 0.1.3 or later has responded.
+    /// Returns the agreed version of the state machine. Returns `None` if no member has
+    /// reported it.
     pub fn agreed_version(&self) -> Option<u32> {
         self.reports()
             .filter_map(|report| report.agreed_version)

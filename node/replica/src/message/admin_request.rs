@@ -9,8 +9,6 @@ use consensus_api::{
     Error, Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire,
 };
 
-use crate::legacy::forced_membership::RequestedMembership;
-
 /// An operator's request to change the membership or the leader. The leader applies each request to
 /// its current membership, so concurrent requests do not undo each other.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -258,29 +256,6 @@ impl AdminRequest {
         check_addresses(&changed, to)?;
         Ok(Some(changed))
     }
-
-    /// Returns a request that replaces the membership without a quorum check.
-    #[doc(hidden)]
-    pub fn forced(membership: Membership) -> Result<Self, MembershipError> {
-        let membership = RequestedMembership {
-            membership,
-            is_forced: true,
-        }
-        .encode()?;
-        Ok(Self::Replace { membership })
-    }
-
-    /// Returns the request as it is sent to the leader, and whether it was [forced](Self::forced).
-    pub(crate) fn split_forced(self) -> (Self, bool) {
-        let Self::Replace { membership } = self else {
-            return (self, false);
-        };
-        let RequestedMembership {
-            membership,
-            is_forced,
-        } = RequestedMembership::decode(membership);
-        (Self::Replace { membership }, is_forced)
-    }
 }
 
 /// Rejects a change that gives a member the address of another member. Connections to the first
@@ -415,7 +390,7 @@ mod tests {
             .with_address(NodeId(1), "b")
             .unwrap();
         assert!(refused(AdminRequest::Replace { membership: both }).contains("give node 1"));
-        // Duplicate addresses that an earlier release accepted can be corrected, and do not block
+        // Duplicate addresses that a log already has can be corrected, and do not block
         // other changes.
         let with_duplicate = current.with_address(NodeId(3), "b").unwrap();
         assert!(

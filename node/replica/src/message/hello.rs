@@ -16,8 +16,7 @@ const IS_EMPTY: u8 = 1;
 /// The bit of [`Hello::is_ready`] in the flags.
 const IS_READY: u8 = 2;
 
-/// The sender's cluster identity. It is attached to the messages about stores. Versions before
-/// 0.1.2 ignore the attachment and do not send it, so a missing hello identifies them.
+/// The sender's cluster identity. It is attached to the messages about stores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     /// The sender's cluster ID and the digest of that cluster's initial state, if it knows them.

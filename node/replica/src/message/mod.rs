@@ -9,4 +9,3 @@ pub(crate) mod impairment;
 pub(crate) mod peer_message;
 pub(crate) mod placement;
 pub(crate) mod running_version;
-pub(crate) mod state_checksum;

@@ -6,6 +6,7 @@
 
 mod clocks;
 mod encoding;
+mod subject;
 mod verdict;
 
 use bytes::{Bytes, BytesMut};
@@ -21,7 +22,6 @@ use crate::message::impairment::Impairment;
 pub(crate) use crate::message::peer_message::clocks::{ClockMessage, ClockReading};
 pub(crate) use crate::message::peer_message::verdict::StoreVerdict;
 use crate::message::placement::PlacementMessage;
-use crate::message::state_checksum::StateChecksum;
 
 /// A message between nodes. A frame's head begins with the message kind (1 byte) and the sender's
 /// store ID. A member's message is accepted only from the store that the membership records for the
@@ -83,10 +83,9 @@ pub(crate) enum PeerMessage<M> {
         progress: TransferProgress,
     },
     /// Asks which store the receiver has recorded for the sender. The attachment is a
-    /// [hello](crate::message::hello).
+    /// [hello](crate::message::hello), except in the query of a node that checks for its removal.
     StoreQuery,
-    /// The response of a node that has no verdict. It carries only a hello. Versions before 0.1.2
-    /// drop it.
+    /// The response of a node that has no verdict. It carries only a hello.
     Hello,
     /// The response to a [`StoreQuery`](Self::StoreQuery) or to any other message from the store
     /// `asked`. The attachment is a hello.
@@ -98,37 +97,21 @@ pub(crate) enum PeerMessage<M> {
     Readmit { lost: StoreId },
     /// The version that the sender offers for an agreement. The attachment is the
     /// [version that it runs](crate::message::running_version).
-    ///
-    /// `asks` requests the receiver's version. `schema` is the digest of the
-    /// sender's command schema, or 0 if that is unknown. `supports_placement` says whether the
-    /// sender can decode a [`Placement`](Self::Placement), and `supports_health` whether it
-    /// responds to a [`HealthQuery`](Self::HealthQuery). `supports_slow` says whether the sender
-    /// can decode the messages about slow members and slow links: [`Impaired`](Self::Impaired),
-    /// [`Probe`](Self::Probe), [`InTransit`](Self::InTransit) and [`ForwardRefusal::TooLarge`].
-    /// Release 0.1.0 drops this message.
-    Version {
-        version: ClusterVersion,
-        asks: bool,
-        schema: u32,
-        supports_placement: bool,
-        supports_health: bool,
-        supports_slow: bool,
-    },
-    /// The checksum of the sender's initial state. Release 0.1.0 drops this message.
-    StateChecksum(StateChecksum),
+    /// `asks` requests the receiver's version.
+    Version { version: ClusterVersion, asks: bool },
+    /// A checksum that release 0.1.3 sends in a cluster without an ID. The receiver drops it.
+    StateChecksum,
     /// Durable states of the store `of`, in the body. For the sender's own store, they are its
     /// history. For another store, the body is the highest state that the sender has seen.
     DurableStates { of: StoreId },
-    /// Requests the members' addresses. Release 0.1.0 cannot decode it, so it is sent only to nodes
-    /// that have reported their version.
+    /// Requests the members' addresses.
     MembersWanted,
     /// The response to `MembersWanted`: the members with their addresses.
     Members(Membership),
     /// The sender's command schema. It is sent to a member that has reported its version and has a
     /// different schema.
     PayloadSchema(PayloadSchema),
-    /// A learner's applied index, for its leader. It is sent only in a cluster with an ID, because
-    /// earlier versions cannot decode it.
+    /// A learner's applied index, for its leader. It is sent only in a cluster with an ID.
     Applied(Index),
     /// A message of leader placement.
     Placement(PlacementMessage),
@@ -194,9 +177,6 @@ pub(crate) enum TransferProgress {
 pub(crate) enum ForwardRefusal {
     /// The receiver cannot accept the proposal now. The sender retries after a backoff.
     NotLeader,
-    /// The entry's time is too far ahead of the leader's clock. Only release 0.1.0 sends this
-    /// reason.
-    ClockAhead,
     /// The leader's disk is full.
     StorageFull,
     /// The entry needs frames of `bytes` bytes, and the leader's transport sends at most
@@ -233,7 +213,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::InTransit(_)
             | Self::Members(_)
             | Self::PayloadSchema(_)
-            | Self::StateChecksum(_)
+            | Self::StateChecksum
             | Self::DurableStates { .. }
             | Self::Version { .. } => Lane::Control,
         }

@@ -1,8 +1,6 @@
 //! [`PlacementMessage`]: the messages of leader placement, and their encoding.
 //!
-//! Earlier versions cannot decode these messages. So a member reports only to a leader whose
-//! version message shows that it supports placement, and a leader writes only to members that
-//! report.
+//! A leader writes only to members that report.
 //!
 //! *Placement* moves leadership to the preferred voter. A *generation* is a term or a ballot.
 

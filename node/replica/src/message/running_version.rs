@@ -7,8 +7,7 @@ use consensus_api::{Wire, wire};
 use crate::cluster_version::ClusterVersion;
 use crate::message::attachment::Attachment;
 
-/// The attachment of a [`Version`](super::peer_message::PeerMessage::Version) message. Versions
-/// before 0.1.3 neither send nor read it, so they see only the offered version.
+/// The attachment of a [`Version`](super::peer_message::PeerMessage::Version) message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RunningVersion {
     pub(crate) version: ClusterVersion,

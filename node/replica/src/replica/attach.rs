@@ -46,8 +46,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let has_initial_state = applier.has_initial_state() && !applier.has_stored_cluster_id();
         let initial = if has_initial_state {
             match applier.initial_state(keeps_snapshots) {
-                Ok((state, checksum)) => {
-                    self.set_initial_state(&state, checksum);
+                Ok(state) => {
+                    self.members.before_log.set_initial(&state);
                     Some(state)
                 }
                 // The only voter has to save the state as a snapshot during this start, so report

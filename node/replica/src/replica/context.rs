@@ -4,7 +4,6 @@
 //! An *incarnation* is one run of a node. A *store* is a node's disk, identified by a random ID. A
 //! *host* is a process that runs replicas of many consensus *groups*.
 
-use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
@@ -17,7 +16,6 @@ use consensus_api::{
 use crate::config::NodeConfig;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
-use crate::peer_support::PeerSupport;
 use crate::replica::large_frames::paths::LargePaths;
 use crate::replica::outputs::{Action, OutgoingFrame};
 use crate::replica::quiescence::Activity;
@@ -51,17 +49,12 @@ pub(crate) struct Context {
     /// Keeps its default unless the engine is leaderless.
     pub(crate) contacts: Contacts,
     pub(crate) warnings: Warnings,
-    /// The optional messages that each peer can decode.
-    pub(crate) peer_support: PeerSupport,
     /// The frames that the driver has not collected yet.
     pub(crate) frames: Vec<OutgoingFrame>,
     /// Chooses the path of each frame of the data lane.
     pub(crate) large_paths: LargePaths,
     /// The actions that the driver has not collected yet.
     pub(crate) actions: Vec<Action>,
-    /// The address hints that the driver has not collected yet. They are not actions, because a new
-    /// variant of [`Action`] would break the drivers of released programs.
-    pub(crate) address_hints: BTreeMap<NodeId, String>,
     /// The buffer that frame heads are split from, so that a head needs no allocation of its own.
     pub(crate) scratch: BytesMut,
 }
@@ -107,11 +100,9 @@ impl Context {
             led: None,
             contacts: Contacts::default(),
             warnings: Warnings::default(),
-            peer_support: PeerSupport::default(),
             frames: Vec::new(),
             large_paths: LargePaths::default(),
             actions: Vec::new(),
-            address_hints: BTreeMap::new(),
             scratch: BytesMut::new(),
         }
     }
@@ -191,9 +182,8 @@ impl Context {
     ) {
         let frame = self.encode(to, message, attachment, forwards);
         if frame.lane == Lane::Data && self.large_paths.is_needed_for(&frame.frame) {
-            let features = self.peer_support.of(to);
             self.large_paths
-                .route(self.now, &self.config, features, frame, &mut self.frames);
+                .route(self.now, &self.config, frame, &mut self.frames);
         } else {
             self.frames.push(frame);
         }

@@ -117,7 +117,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the response to a forwarded entry that this leader could not replicate. Returns
     /// `None` if the entry fits into a frame.
-    pub(super) fn refusal_of_size(&mut self, entry: &Entry) -> Option<ForwardRefusal> {
+    pub(super) fn refusal_of_size(&self, entry: &Entry) -> Option<ForwardRefusal> {
         if mutated("node/forwarded-entry-of-any-size") {
             return None;
         }
@@ -126,24 +126,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if bytes <= bytes_max {
             return None;
         }
-        let from = entry.proposal.node;
-        let features = self.members.versions.features_or_ask(from, &mut self.cx);
-        Some(match features {
-            Some(features) if features.slow => ForwardRefusal::TooLarge {
-                bytes: bytes as u64,
-                bytes_max: bytes_max as u64,
-            },
-            // Earlier releases know no other refusal that ends a request.
-            Some(_) => {
-                self.cx.warn(format!(
-                    "a request of node {from} was refused, which that node reports as a full disk: \
-                     this node's transport sends frames of at most {bytes_max} bytes; raise its \
-                     frame limit"
-                ));
-                ForwardRefusal::StorageFull
-            }
-            // The sender reports its version before it retries.
-            None => ForwardRefusal::NotLeader,
+        Some(ForwardRefusal::TooLarge {
+            bytes: bytes as u64,
+            bytes_max: bytes_max as u64,
         })
     }
 }

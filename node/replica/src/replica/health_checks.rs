@@ -15,7 +15,7 @@ use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
 use crate::health::archives::{ArchiveReport, Archives};
 use crate::health::outbox::{OutboxReport, OutboxWatch};
-use crate::health::survey::{KnownPeers, RunningCheck, supports_health};
+use crate::health::survey::{Inquiry, KnownPeers, RunningCheck};
 use crate::health::tracker::ProblemTracker;
 use crate::health::{Health, MemberReport, local, space};
 use crate::message::peer_message::{NodeMessage, PeerMessage};
@@ -48,16 +48,9 @@ pub(crate) struct HealthChecks {
     outbox: Option<OutboxWatch>,
 }
 
-impl HealthChecks {
-    /// Makes a check in progress ask its members at once.
-    pub(super) const fn query_now(&mut self, now: Time) {
-        self.query_at = now;
-    }
-}
-
 #[doc(hidden)]
 impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Announces that this replica responds to health queries. The driver must then call
+    /// Makes this replica respond to health queries. The driver must then call
     /// [`advance_health`](Self::advance_health).
     pub const fn enable_health_checks(&mut self, now: Time) {
         self.cx.health_enabled_at = Some(now);
@@ -217,11 +210,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // Only the observer judges the archives, because it has the newest report of all members.
         report.problems.extend(checks.archives.problems(now, wall));
         check.record(report, now, wall);
+        if self.members.is_bootstrapping() {
+            check.inquiry = Inquiry::Impossible;
+        }
         check.voters_needed = Some(self.engine.voters_needed());
         let awaited = status
             .membership
             .members()
-            .filter(|node| check.waits_for(*node, status, &cx.peer_support));
+            .filter(|node| check.waits_for(*node, status));
         let awaited: Vec<NodeId> = awaited.collect();
         if awaited.is_empty() || now >= check.started_at + timeout {
             return self.finish_health_check(now, wall, status);
@@ -229,11 +225,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if now >= checks.query_at {
             checks.query_at = (now + timeout / QUERIES_MAX).min(check.started_at + timeout);
             for node in awaited.into_iter().filter(|node| *node != status.node) {
-                match supports_health(&cx.peer_support, node) {
-                    Some(true) => cx.send(node, PeerMessage::HealthQuery { check_id: check.id }),
-                    Some(false) => {}
-                    None => self.members.versions.send_version(node, true, cx),
-                }
+                cx.send(node, PeerMessage::HealthQuery { check_id: check.id });
             }
         }
         None
@@ -248,8 +240,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .peers
             .retain(|node, _| status.membership.contains(*node));
         let check = checks.running.take()?;
-        let support = &self.cx.peer_support;
-        let mut health = check.finish(status, &checks.peers, support, config.clock_ahead_max, wall);
+        let mut health = check.finish(status, &checks.peers, config.clock_ahead_max, wall);
         health.cluster = self.cx.identity.cluster.to_string();
         health.archive_lags = checks.archives.lags(now);
         health.warnings = self

@@ -35,15 +35,14 @@ pub(crate) mod stored_origin;
 mod succession;
 mod timers;
 mod transport_events;
+mod unsupported_peers;
 pub(crate) mod warnings;
-
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus_api::internal::mutation::mutated;
 use consensus_api::{
-    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, NodeId, Sent, SessionOp,
-    StopCause, Time, WriteSeq,
+    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, StopCause,
+    Time, WriteSeq,
 };
 
 pub use outputs::{
@@ -52,6 +51,7 @@ pub use outputs::{
 };
 pub use recovery::ReplicaSetup;
 
+use crate::format::request_header::RequestHeader;
 use crate::message::digest;
 use crate::read_level::ReadLevel;
 use crate::replica::apply::Apply;
@@ -74,7 +74,7 @@ use crate::replica::rollback::RollbackGuard;
 use crate::replica::scheduled::Scheduled;
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::succession::{RESTORING, Succession};
-use crate::request_header::RequestHeader;
+use crate::replica::unsupported_peers::UnsupportedPeers;
 
 /// Buffers that are reused between steps.
 #[derive(Debug)]
@@ -126,6 +126,7 @@ pub struct Replica<E: Engine, P, R> {
     /// The snapshots that are being sent to peers, or fetched from a peer.
     transfers: SnapshotTransfers,
     members: WatchedMembers<E::Options>,
+    unsupported_peers: UnsupportedPeers,
     /// Detects a member that runs on an older state of its disk.
     rollback: RollbackGuard,
     /// The probes of peers whose acknowledgements wait for a write, oldest first.
@@ -441,24 +442,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         &mut self.cx.frames
     }
 
-    /// Takes the addresses to pass to
-    /// [`Transport::suggest_address`](consensus_api::Transport::suggest_address).
-    #[doc(hidden)]
-    pub fn take_address_hints(&mut self) -> BTreeMap<NodeId, String> {
-        std::mem::take(&mut self.cx.address_hints)
-    }
-
-    /// Returns whether any failures, actions or address hints are pending.
+    /// Returns whether any failures or actions are pending.
     #[doc(hidden)]
     #[inline]
     pub fn has_failures_or_actions(&self) -> bool {
         let Self {
             cx, requests, out, ..
         } = self;
-        let uncollected = cx.actions.len()
-            + cx.address_hints.len()
-            + requests.proposals.failed.len()
-            + requests.reads.failed.len();
+        let uncollected =
+            cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
         uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
     }
 

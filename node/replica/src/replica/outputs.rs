@@ -60,6 +60,9 @@ pub enum Action {
     AnswerSnapshot(u64, Result<Index, Error>),
     /// Set a peer's address in the transport. `None` removes the peer.
     SetAddress(NodeId, Option<String>),
+    /// Pass another address at which to try a member to
+    /// [`Transport::suggest_address`](consensus_api::Transport::suggest_address).
+    SuggestAddress(NodeId, String),
     /// Set the store that the transport accepts for a member. `None` if no store is known.
     SetStore(NodeId, Option<StoreId>),
     /// Read entries from the log.

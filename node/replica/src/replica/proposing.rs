@@ -4,7 +4,9 @@
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node. *Log time* is the
 //! timestamp of entries, which is equal on all nodes.
 
-use consensus_api::{Engine, Entry, Error, Event, Generation, NodeId, ReadId, SendError, Time};
+use consensus_api::{
+    Engine, Entry, Error, Event, Generation, LogTime, NodeId, ReadId, SendError, Time,
+};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
@@ -40,13 +42,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 return;
             }
             let log_time = self.log_clock.log_time(self.cx.now);
-            let Some(time) = self
-                .requests
-                .forwarding
-                .time_for_new_entries(leader, log_time, &self.cx)
-            else {
+            // Only the leader needs to know log time.
+            if log_time.is_none() && leader == self.cx.identity.node {
                 return;
-            };
+            }
+            let time = log_time.unwrap_or(LogTime::ZERO);
             let Some(entry) = self.requests.proposals.next_entry(time, generation) else {
                 return;
             };
@@ -131,7 +131,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if versions.schemas.is_unreadable(from, &entry, me, members) {
             // The schema exchange lets the sender learn which commands this node can decode, before
             // it retries.
-            versions.send_schema_digest(from, &mut self.cx);
+            versions.send_version(from, true, &mut self.cx);
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         }
         if let Some(reason) = self.refusal_of_size(&entry) {

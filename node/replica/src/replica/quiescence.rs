@@ -34,10 +34,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Sets the level of background work.
     pub const fn set_activity(&mut self, activity: Activity) {
-        let was_quiescent = matches!(self.cx.activity, Activity::Quiescent);
-        if was_quiescent != matches!(activity, Activity::Quiescent) {
-            self.cx.peer_support.mark_outdated();
-        }
         self.cx.activity = activity;
     }
 

@@ -30,6 +30,7 @@ use crate::replica::rollback::{RollbackGuard, rollback_error};
 use crate::replica::snapshot_transfer::SnapshotTransfers;
 use crate::replica::stored_origin::{StoredOrigin, is_rolled_back};
 use crate::replica::succession::Succession;
+use crate::replica::unsupported_peers::UnsupportedPeers;
 use crate::replica::{Buffers, Replica};
 
 /// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's
@@ -132,6 +133,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
+            unsupported_peers: UnsupportedPeers::new(),
             pending_probes: Vec::new(),
             transit: EntriesInTransit::default(),
             frame_limit: FrameLimit::default(),

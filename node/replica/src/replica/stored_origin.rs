@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use consensus_api::{Batch, LogSummary, MessageError, NodeId, Op, StartError};
 
-use crate::legacy::hard_state::{self, HardState};
+use crate::format::hard_state::{self, HardState};
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::{Origin, SharedOrigin};
 
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(
             summary.hard_state,
             Some("first".into()),
-            "version 0.1.1 reads a log without an origin"
+            "a log without an origin has only the state of the engine"
         );
         stored.shared.set(ORIGIN).unwrap();
         let op = stored.next_write().unwrap();

@@ -18,7 +18,6 @@ use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::message::running_version::RunningVersion;
-use crate::peer_support::Features;
 use crate::replica::Replica;
 use crate::replica::members::handshake::Relation;
 use crate::replica::outputs::Chunk;
@@ -44,7 +43,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             TransportEvent::Connected(peer) => {
                 self.members.versions.peer_connected(now);
-                self.members.before_log.send_checksum(peer, &mut self.cx);
                 if self
                     .members
                     .lacks_handshake(peer, self.engine.membership(), &self.cx)
@@ -64,7 +62,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.versions.peer_unreachable(now, peer);
                 self.members.peers.records.peer_unreachable(peer);
                 self.forget_other_store(peer);
-                self.cx.peer_support.forget(peer);
                 self.cx.large_paths.close(peer, &mut self.cx.frames);
                 self.step(Event::Unreachable(peer));
             }
@@ -97,6 +94,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .warn(format!("node {from} sent an invalid frame: {error}"));
             }
         };
+        let may_be_unsupported =
+            !self.unsupported_peers.is_empty() || message.is_of_unsupported_release(&attachment);
+        if may_be_unsupported && self.refuses_release(from, store, &message, &attachment) {
+            return;
+        }
         match message {
             PeerMessage::Engine(message)
                 if self.members.is_steady()
@@ -130,15 +132,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     }
                 }
             }
-            PeerMessage::StateChecksum(checksum) => match &mut self.members.bootstrap {
-                Some(bootstrap) => {
-                    bootstrap.checksums.insert(from, checksum);
-                }
-                None => self
-                    .members
-                    .before_log
-                    .checksum_received(from, checksum, cx),
-            },
+            PeerMessage::StateChecksum => {}
             // States of another store than the sender's are what the sender has seen of this node.
             PeerMessage::DurableStates { of } if of != store => {
                 self.seen_state_received(from, of, attachment);
@@ -165,14 +159,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 {
                     return self.refuse_forwarded(generation, from, attachment);
                 }
-                // Versions before 0.1.2 may not respond to a handshake, but must learn that their
-                // store is rejected.
-                let is_checked = cx.origin.get().is_none() || effective.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.
-                if is_checked
-                    && self.members.admits(from, store, effective, cx)
-                    && message.is_discovery()
-                {
+                if message.is_discovery() && effective.store(from).is_none() {
                     self.handle_member_message(from, store, message, attachment);
                 }
             }
@@ -187,7 +175,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         message: &PeerMessage<E::Message>,
         hello: Option<Hello>,
     ) {
-        if let PeerMessage::StoreVerdict { asked, verdict } = *message {
+        if let PeerMessage::StoreVerdict { asked, verdict } = *message
+            && let Some(hello) = hello
+        {
             return self.verdict_received(from, store, asked, verdict, hello);
         }
         if matches!(message, PeerMessage::StoreQuery) {
@@ -324,7 +314,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::StoreQuery
             | PeerMessage::Hello
             | PeerMessage::StoreVerdict { .. }
-            | PeerMessage::StateChecksum(_)
+            | PeerMessage::StateChecksum
             | PeerMessage::Readmit { .. } => {} // handled in `handle_unchecked_message`
         }
     }
@@ -388,43 +378,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .schemas
                     .record_schema(cx.now, from, schema);
             }
-            PeerMessage::Version {
-                version,
-                asks,
-                schema,
-                supports_placement,
-                supports_health,
-                supports_slow,
-            } => {
-                let features = Features {
-                    placement: supports_placement,
-                    health: supports_health,
-                    slow: supports_slow,
+            PeerMessage::Version { version, asks } => {
+                let Some(running) = RunningVersion::decode(attachment) else {
+                    return cx.warn(format!(
+                        "node {from} sent an invalid frame: its version is cut short"
+                    ));
                 };
-                let running = RunningVersion::decode(attachment);
                 self.members
-                    .version_received(from, version, schema, running, asks, cx);
-                if cx.peer_support.record(from, features, effective) {
-                    self.features_learned(from, features);
-                }
+                    .versions
+                    .record_report(from, version, running, asks, cx);
                 self.forget_other_store(from);
             }
             _ => {}
-        }
-    }
-
-    /// Makes the messages due that have waited for the features of `peer`.
-    fn features_learned(&mut self, peer: NodeId, features: Features) {
-        let cx = &mut self.cx;
-        cx.large_paths
-            .features_learned(cx.now, peer, features, &mut cx.frames);
-        self.transit.send_again();
-        self.succession.reports.send_again();
-        if let Some(placement) = &mut self.placement {
-            placement.features_learned(peer);
-        }
-        if let Some(checks) = &mut self.health {
-            checks.query_now(cx.now);
         }
     }
 

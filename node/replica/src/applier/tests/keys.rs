@@ -18,9 +18,9 @@ use consensus_api::internal::lock;
 use self::counter::{Counter, Disk, response};
 use super::*;
 use crate::applier::keys::KEY_RETENTION;
+use crate::format::request_header::KeyHeader;
 use crate::reply::BoxedReply;
 use crate::reply::KeyedReply::{self, Applied, KeyReused, Replayed, TooManyKeys};
-use crate::request_header::KeyHeader;
 
 const RETENTION_MS: u64 = KEY_RETENTION.as_millis() as u64;
 
@@ -48,7 +48,7 @@ fn agreed(machine: Counter, limits: &'static KeyLimits) -> Applier<Counter> {
     let agreement = Entry {
         kind: EntryKind::Sessions,
         count: 1,
-        body: ClusterVersion::WITH_KEYS.agreement(ClusterId([1; 16])),
+        body: ClusterVersion::BASELINE.agreement(ClusterId([1; 16])),
         ..entry(1, 0, &[])
     };
     applier.apply(&agreement, drop).unwrap();

@@ -74,7 +74,7 @@ fn agreed_version_applies_from_next_entry_and_after_restore() {
     assert_eq!(
         write_snapshot(&original).1[..8],
         2_u64.to_le_bytes(),
-        "release 0.1.0 can read the snapshot"
+        "the format without an agreed version"
     );
     original.apply(&agreement_entry(2, 1), drop).unwrap();
     original.apply(&add_entry(3, 5), drop).unwrap();

@@ -1,9 +1,5 @@
 //! [`ClockMessage`]: queries for the members' clocks, and their responses.
 //!
-//! A member of release 0.1.0 responds to a [query](crate::legacy::clock_query) with a reading that
-//! has no clocks. It cannot decode a real reading, but readings are sent only in response to a
-//! query.
-//!
 //! *Log time* is the timestamp of entries, which is equal on all nodes. An *incarnation* is one run
 //! of a node.
 
@@ -26,11 +22,11 @@ pub(crate) enum ClockMessage {
     },
 }
 
-/// The clock readings of a member. Release 0.1.0 reports neither clock.
+/// The clock readings of a member.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct ClockReading {
     /// The member's wall clock.
-    pub(crate) wall: Option<LogTime>,
+    pub(crate) wall: LogTime,
     /// The member's log time, if it is based on a majority of clocks.
     pub(crate) log: Option<LogTime>,
 }

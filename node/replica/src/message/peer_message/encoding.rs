@@ -6,13 +6,11 @@
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Encoding, Padded, Rest, Variants, ZeroIsNone, Zeros};
 use consensus_api::{
-    Frame, Incarnation, Message, MessageError, ReadId, SnapshotMark, StoreId, Wire, wire,
+    Frame, Incarnation, Message, MessageError, ReadId, SnapshotMark, StoreId, Time, Wire, wire,
 };
 
-use crate::cluster_version::ClusterVersion;
-use crate::legacy::clock_query::{ReadOrQuery, time_of_query};
-use crate::legacy::reserved_stores::Subject;
 use crate::message::attachment::Attachment;
+use crate::message::peer_message::subject::Subject;
 use crate::message::peer_message::{
     ClockMessage, ClockReading, ForwardRefusal, PeerMessage, ProbeId, TransferProgress,
 };
@@ -24,14 +22,23 @@ pub(super) const SEPARATE_HEADER: u8 = 0x80;
 
 // The kinds that have no row in the table.
 const READ: u8 = 4;
-const READ_RESPONSE: u8 = 5;
 const VERDICT: u8 = 11;
 const CLOCK_READING: u8 = 15;
+
+/// The last byte of a clock query, where a read has its flag `lease`.
+const CLOCK_QUERY: u8 = 2;
+/// Bit that is set in the time of a clock query, and in no read ID.
+const CLOCK_QUERY_BIT: u64 = 1 << 63;
+
+/// The end of a version. Release 0.1.3 withholds leader placement, health queries and the path for
+/// large frames unless the first three bytes are 1. It ignores the other bytes.
+const VERSION_END: [u8; 7] = [1, 1, 1, 0, 0, 0, 0];
 
 wire!(enum PeerMessage<M: Message> {
     1 => Engine { 0: message as EngineMessage },
     2 => Forward { generation },
     3 => ForwardRefused { incarnation, sequence, reason },
+    5 => ReadResponse { incarnation, id, index as Padded },
     6 => Chunk { total, offset, mark as MarkFields },
     7 => ChunkAck { index, offset },
     8 => AdminRequest { generation, incarnation, sequence, request },
@@ -53,16 +60,16 @@ wire!(enum PeerMessage<M: Message> {
     28 => InTransit { 0: index },
 } put(out) {
     Self::Read { incarnation, id, lease } => {
-        put_read(*incarnation, ReadOrQuery::Read { id: *id, lease: *lease }, out)
-    }
-    Self::Clocks(ClockMessage::Query { incarnation, asked }) => {
-        put_read(*incarnation, ReadOrQuery::ClockQuery { asked: *asked }, out)
-    }
-    Self::ReadResponse { incarnation, id, index } => {
         incarnation.put(out);
         id.put(out);
-        Padded::put(index, out);
-        READ_RESPONSE
+        lease.put(out);
+        READ
+    }
+    Self::Clocks(ClockMessage::Query { incarnation, asked }) => {
+        incarnation.put(out);
+        (asked.0 | CLOCK_QUERY_BIT).put(out);
+        CLOCK_QUERY.put(out);
+        READ
     }
     Self::Clocks(ClockMessage::Reading { incarnation, asked, reading }) => {
         incarnation.put(out);
@@ -72,16 +79,18 @@ wire!(enum PeerMessage<M: Message> {
     }
     Self::StoreVerdict { asked, verdict } => put_verdict(Subject::Store(*asked), verdict, out),
     Self::Hello => put_verdict(Subject::Hello, &[0_u8; 16], out),
-    Self::StateChecksum(checksum) => put_verdict(Subject::StateChecksum, checksum, out),
+    Self::StateChecksum => put_verdict(Subject::StateChecksum, &[0_u8; 16], out),
     Self::DurableStates { of } => put_verdict(Subject::DurableStates, of, out),
-    Self::Version { version, asks, schema, supports_placement, supports_health, supports_slow } => {
-        let flags = [*asks, *supports_placement, *supports_health, *supports_slow].map(u8::from);
-        put_verdict(Subject::Version, &VersionFields { version: *version, flags, schema: *schema }, out)
+    Self::Version { version, asks } => {
+        Subject::Version.put(out);
+        version.put(out);
+        asks.put(out);
+        VERSION_END.put(out);
+        VERDICT
     }
     Self::Placement(message) => message.put_fields(out),
 } take(from) {
     READ => take_read(from)?,
-    READ_RESPONSE => take_read_response(from)?,
     CLOCK_READING => Self::Clocks(ClockMessage::Reading {
         incarnation: Wire::take(from)?,
         asked: Wire::take(from)?,
@@ -95,7 +104,6 @@ wire!(enum PeerMessage<M: Message> {
 
 wire!(enum ForwardRefusal {
     1 => NotLeader {},
-    2 => ClockAhead {},
     3 => StorageFull {},
     4 => TooLarge { bytes, bytes_max },
 });
@@ -111,27 +119,12 @@ wire!(enum TransferProgress {
     3 + Zeros<8> => Failed {},
 });
 
-wire!(ClockReading { wall as ZeroIsNone, log as ZeroIsNone });
+wire!(ClockReading { wall, log as ZeroIsNone });
 
 /// The encoding of a [`SnapshotMark`] at the end of a message.
 struct MarkFields;
 
 wire!(MarkFields for SnapshotMark { index, generation, membership as Rest });
-
-/// The fields of a [`PeerMessage::Version`] in their encoded form.
-struct VersionFields {
-    version: ClusterVersion,
-    /// `asks`, `supports_placement`, `supports_health` and `supports_slow`, each in the lowest bit
-    /// of a byte.
-    flags: [u8; 4],
-    schema: u32,
-}
-
-wire!(VersionFields {
-    version,
-    flags,
-    schema
-});
 
 /// The engine's own encoding of its message, which takes up the rest of the head.
 struct EngineMessage;
@@ -190,6 +183,17 @@ impl<M: Message> PeerMessage<M> {
         }
     }
 
+    /// Returns whether only a release before 0.1.3 sends this message with `attachment`.
+    pub(crate) fn is_of_unsupported_release(&self, attachment: &Attachment) -> bool {
+        match self {
+            // Not a `StoreQuery`, which supported releases also send without a hello.
+            Self::Version { .. } | Self::StoreVerdict { .. } => attachment.len() == 0,
+            // Release 0.1.0 sends no version, but responds to a clock query as to a read.
+            Self::ReadResponse { id, .. } => id.0 & CLOCK_QUERY_BIT != 0,
+            _ => false,
+        }
+    }
+
     /// Decodes the message of `kind`, which must take up all of `fields`.
     fn decode(kind: u8, mut fields: Bytes) -> Result<Self, MessageError> {
         let message = Self::take_fields(kind, &mut fields)?;
@@ -201,43 +205,19 @@ impl<M: Message> PeerMessage<M> {
     }
 }
 
-/// Appends the fields of a read or of a clock query, and returns their kind.
-fn put_read(incarnation: Incarnation, request: ReadOrQuery, out: &mut BytesMut) -> u8 {
-    incarnation.put(out);
-    request.put(out);
-    READ
-}
-
 /// Decodes a read or a clock query.
 fn take_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let incarnation = Incarnation::take(from)?;
-    Ok(match ReadOrQuery::take(from)? {
-        ReadOrQuery::Read { id, lease } => PeerMessage::Read {
-            incarnation,
-            id,
-            lease,
-        },
-        ReadOrQuery::ClockQuery { asked } => {
-            PeerMessage::Clocks(ClockMessage::Query { incarnation, asked })
-        }
-    })
-}
-
-/// Decodes a read response, or the response of release 0.1.0 to a clock query.
-fn take_read_response<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
-    let incarnation = Incarnation::take(from)?;
     let id = ReadId::take(from)?;
-    let index = Padded::take(from)?;
-    Ok(match time_of_query(id) {
-        Some(asked) => PeerMessage::Clocks(ClockMessage::Reading {
+    Ok(match u8::take(from)? {
+        CLOCK_QUERY => PeerMessage::Clocks(ClockMessage::Query {
             incarnation,
-            asked,
-            reading: ClockReading::default(),
+            asked: Time(id.0 & !CLOCK_QUERY_BIT),
         }),
-        None => PeerMessage::ReadResponse {
+        lease => PeerMessage::Read {
             incarnation,
             id,
-            index,
+            lease: lease != 0,
         },
     })
 }
@@ -260,26 +240,18 @@ fn take_verdict<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
             Zeros::<16>::take(from)?;
             PeerMessage::Hello
         }
-        Subject::StateChecksum => PeerMessage::StateChecksum(Wire::take(from)?),
+        Subject::StateChecksum => {
+            <[u8; 16]>::take(from)?;
+            PeerMessage::StateChecksum
+        }
         Subject::DurableStates => PeerMessage::DurableStates {
             of: Wire::take(from)?,
         },
         Subject::Version => {
-            let VersionFields {
-                version,
-                flags,
-                schema,
-            } = Wire::take(from)?;
-            let [asks, supports_placement, supports_health, supports_slow] =
-                flags.map(|byte| byte & 1 != 0);
-            PeerMessage::Version {
-                version,
-                asks,
-                schema,
-                supports_placement,
-                supports_health,
-                supports_slow,
-            }
+            let version = Wire::take(from)?;
+            let asks = u8::take(from)? & 1 != 0;
+            <[u8; VERSION_END.len()]>::take(from)?;
+            PeerMessage::Version { version, asks }
         }
     })
 }

@@ -40,7 +40,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let incarnation = Incarnation(8);
     let asked = Time(3);
     let reading = ClockReading {
-        wall: Some(LogTime(9)),
+        wall: LogTime(9),
         log: None,
     };
     let clock_messages = [
@@ -63,7 +63,6 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         core: 1,
         machine: 2,
     };
-    let checksum = StateChecksum { bytes: 5, sum: 6 };
     let to_reserved_stores = [
         (
             PeerMessage::DurableStates { of: StoreId(7) },
@@ -72,28 +71,13 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         (
             PeerMessage::Version {
                 version,
-                asks: false,
-                schema: 4,
-                supports_placement: false,
-                supports_health: false,
-                supports_slow: false,
-            },
-            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000000 04000000",
-        ),
-        (
-            PeerMessage::Version {
-                version,
                 asks: true,
-                schema: 0,
-                supports_placement: true,
-                supports_health: true,
-                supports_slow: false,
             },
-            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010100 00000000",
+            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 01010101 00000000",
         ),
         (
-            PeerMessage::StateChecksum(checksum),
-            "0b 7374617465206f6620666f756e646572 02 0500000000000000 0600000000000000",
+            PeerMessage::StateChecksum,
+            "0b 7374617465206f6620666f756e646572 02 0000000000000000 0000000000000000",
         ),
     ];
     let member_messages = [
@@ -140,10 +124,6 @@ fn large_frame_messages() -> [(PeerMessage<TestMessage>, &'static str); 5] {
             machine: 2,
         },
         asks: false,
-        schema: 0,
-        supports_placement: false,
-        supports_health: false,
-        supports_slow: true,
     };
     let refusal = PeerMessage::ForwardRefused {
         incarnation,
@@ -165,7 +145,7 @@ fn large_frame_messages() -> [(PeerMessage<TestMessage>, &'static str); 5] {
         (PeerMessage::InTransit(Index(7)), "1c 0700000000000000"),
         (
             version,
-            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00000001 00000000",
+            "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000 00010101 00000000",
         ),
         (
             refusal,
@@ -403,7 +383,6 @@ fn other_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         (PeerMessage::Engine(TestMessage(5)), "01 05"),
         (PeerMessage::Forward { generation }, "02 0700000000000000 0200000000000000"),
         (refused(ForwardRefusal::NotLeader), "03 0800000000000000 0400000000000000 01"),
-        (refused(ForwardRefusal::ClockAhead), "03 0800000000000000 0400000000000000 02"),
         (refused(ForwardRefusal::StorageFull), "03 0800000000000000 0400000000000000 03"),
         (PeerMessage::Read { incarnation, id, lease: true }, "04 0800000000000000 0300000000000000 01"),
         (
@@ -544,6 +523,7 @@ fn unusual_flags_and_unused_fields_are_accepted() {
     let version = "0b 76657273696f6e206f66206e6f64653a 02 01000000 02000000";
     let members = "01 00000000 00000000 00000000 00000000";
     let read = "0800000000000000 0300000000000000";
+    let checksum = "0b 7374617465206f6620666f756e646572 02";
     for (unusual, usual) in [
         (format!("04 {read} 03"), format!("04 {read} 01")),
         (
@@ -555,8 +535,12 @@ fn unusual_flags_and_unused_fields_are_accepted() {
             format!("05 {read} 00 0000000000000000"),
         ),
         (
-            format!("{version} 030201ff 00000000"),
-            format!("{version} 01000101 00000000"),
+            format!("{version} 030200ff 04000000"),
+            format!("{version} 01010101 00000000"),
+        ),
+        (
+            format!("{checksum} 0500000000000000 0600000000000000"),
+            format!("{checksum} 0000000000000000 0000000000000000"),
         ),
         (
             format!("{ADMIN} 06 0500000000000000"),
@@ -590,23 +574,22 @@ fn invalid_fields_are_rejected() {
     }
 }
 
-/// Release 0.1.0 treats a clock query as a lease read, and rejects it.
 #[test]
-fn clock_query_answered_as_read_decodes_as_empty_reading() {
-    let incarnation = Incarnation(8);
-    let asked = Time(3);
-    let query_id: ReadId = ReadId(3 | 1 << 63);
-    let response = PeerMessage::<TestMessage>::ReadResponse {
-        incarnation,
-        id: query_id,
-        index: None,
+fn unsupported_release_is_recognized_by_three_messages_only() {
+    let is_unsupported = |message: &PeerMessage<TestMessage>, body: &'static [u8]| {
+        message.is_of_unsupported_release(&Bytes::from_static(body).into())
     };
-    let expected = PeerMessage::Clocks(ClockMessage::Reading {
-        incarnation,
-        asked,
-        reading: ClockReading::default(),
-    });
-    assert_eq!(decode_head(encode_head(&response)), Ok((STORE, expected)));
+    for (message, _) in golden() {
+        let needs_body = matches!(
+            message,
+            PeerMessage::Version { .. } | PeerMessage::StoreVerdict { .. }
+        );
+        assert_eq!(is_unsupported(&message, b""), needs_body, "{message:?}");
+        assert!(!is_unsupported(&message, b"x"), "{message:?}");
+    }
+    let response_to_clock_query =
+        decode_digits("05 0800000000000000 0300000000000080 00 0000000000000000");
+    assert!(is_unsupported(&response_to_clock_query.unwrap(), b""));
 }
 
 #[test]

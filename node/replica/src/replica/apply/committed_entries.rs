@@ -14,7 +14,7 @@ use consensus_api::{
 };
 
 use crate::cluster_version::ClusterVersion;
-use crate::legacy::agreement::Agreement;
+use crate::format::agreement::Agreement;
 use crate::replica::apply::Apply;
 use crate::replica::apply::apply_queue::SECOND_ENTRY;
 use crate::replica::apply::retention::NO_INDEX;

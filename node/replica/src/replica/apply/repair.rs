@@ -13,7 +13,7 @@ use std::time::Duration;
 use consensus_api::internal::Backoff;
 use consensus_api::{Engine, Index, Repair, StorageError, Time};
 
-use crate::legacy::reserved_sessions::time_tick;
+use crate::format::reserved_sessions::time_tick;
 use crate::replica::requests::proposals::InternalProposal;
 use crate::replica::{Load, LoadPurpose, Replica};
 

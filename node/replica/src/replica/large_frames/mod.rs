@@ -17,7 +17,6 @@ use consensus_api::{Engine, NodeId, WriteSeq};
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage, ProbeId};
 use crate::replica::Replica;
-use crate::replica::large_frames::paths::Query;
 use crate::replica::quiescence::Activity;
 
 /// A received probe that is acknowledged once the write `after` is durable. An earlier
@@ -53,25 +52,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 cx.large_paths.close(peer, &mut cx.frames);
                 continue;
             }
-            let features = cx.peer_support.of(peer);
-            match cx
+            if let Some(probe) = cx
                 .large_paths
-                .tick(cx.now, &cx.config, peer, features, &mut cx.frames)
+                .tick(cx.now, &cx.config, peer, &mut cx.frames)
             {
-                Some(Query::Version) => self.members.versions.send_version(peer, true, cx),
-                Some(Query::Probe {
-                    number,
-                    uses_large_path,
-                }) => {
-                    let message: NodeMessage = PeerMessage::Probe(ProbeId {
-                        incarnation: cx.identity.incarnation,
-                        number,
-                    });
-                    let mut frame = cx.encode(peer, &message, Attachment::default(), None);
-                    frame.uses_large_path = uses_large_path;
-                    cx.frames.push(frame);
-                }
-                None => {}
+                let message: NodeMessage = PeerMessage::Probe(ProbeId {
+                    incarnation: cx.identity.incarnation,
+                    number: probe.number,
+                });
+                let mut frame = cx.encode(peer, &message, Attachment::default(), None);
+                frame.uses_large_path = probe.uses_large_path;
+                cx.frames.push(frame);
             }
         }
     }

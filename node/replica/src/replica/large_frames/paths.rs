@@ -22,7 +22,6 @@ use consensus_api::internal::mutation::mutated;
 use consensus_api::{Frame, Index, NodeId, Time};
 
 use crate::config::NodeConfig;
-use crate::peer_support::Features;
 use crate::replica::outputs::OutgoingFrame;
 
 /// Maximum number of recorded ranges of entries for a peer, which may never respond.
@@ -79,13 +78,12 @@ struct Range {
     probe: Option<u64>,
 }
 
-/// A message that a path needs to have sent to its peer.
+/// A probe that a path needs to have sent to its peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Query {
-    /// A request for the peer's version, which says whether the peer can decode a probe.
-    Version,
-    /// A probe, on the data lane or on the path for large frames.
-    Probe { number: u64, uses_large_path: bool },
+pub(crate) struct Probe {
+    pub(crate) number: u64,
+    /// Whether the probe takes the path for large frames instead of the data lane.
+    pub(crate) uses_large_path: bool,
 }
 
 impl Path {
@@ -133,20 +131,17 @@ impl LargePaths {
         !self.paths.is_empty() || frame.is_large()
     }
 
-    /// Appends a frame of the data lane to `out`, or holds it. `features` are those of the
-    /// receiver, if they are known.
+    /// Appends a frame of the data lane to `out`, or holds it.
     #[cold]
     pub(crate) fn route(
         &mut self,
         now: Time,
         config: &NodeConfig,
-        features: Option<Features>,
         frame: OutgoingFrame,
         out: &mut Vec<OutgoingFrame>,
     ) {
         let next_probe = self.last_probe + 1;
         let is_large = frame.frame.is_large();
-        let may_open = is_large && features.is_none_or(|features| features.slow);
         let mut path = self.path_mut(frame.to);
         if let Some(path) = &mut path {
             path.is_last_frame_large = is_large;
@@ -158,7 +153,7 @@ impl LargePaths {
             }
             Some(path) if path.stage == Stage::Open => out.push(on_large_path(frame)),
             Some(path) => path.hold(now, config, frame),
-            None if may_open => {
+            None if is_large => {
                 let mut path = Path {
                     peer: frame.to,
                     stage: Stage::Opening,
@@ -236,39 +231,34 @@ impl LargePaths {
         Some(path.peer)
     }
 
-    /// Ends the stage of the path to `peer` if its time is over. Returns the message to send behind
+    /// Ends the stage of the path to `peer` if its time is over. Returns the probe to send behind
     /// the frames in `out`. Probes may be lost, so they are repeated at each heartbeat.
     pub(crate) fn tick(
         &mut self,
         now: Time,
         config: &NodeConfig,
         peer: NodeId,
-        features: Option<Features>,
         out: &mut Vec<OutgoingFrame>,
-    ) -> Option<Query> {
+    ) -> Option<Probe> {
         let number = self.last_probe + 1;
-        let is_supported = features.is_some_and(|features| features.slow);
         let path = self.path_mut(peer)?;
         if now >= path.until {
             match path.stage {
                 // The data lane is congested, which is no place for a large frame.
-                Stage::Opening if is_supported => path.open(now, config, number, out),
+                Stage::Opening => path.open(now, config, number, out),
                 Stage::Open if path.awaited_probe.is_some() => {}
                 Stage::Open => {
                     path.stage = Stage::Closing;
                     path.until = now + config.election_timeout_min;
                     path.awaited_probe = Some(number);
                 }
-                Stage::Opening | Stage::Closing => {
+                Stage::Closing => {
                     self.close(peer, out);
                     return None;
                 }
             }
         }
         path.probe_at = now + config.heartbeat;
-        if !is_supported {
-            return Some(Query::Version);
-        }
         // A probe says nothing about frames that are still held.
         if path.held.is_empty() {
             for range in &mut path.in_transit {
@@ -277,7 +267,7 @@ impl LargePaths {
         }
         let uses_large_path = path.stage != Stage::Opening;
         self.last_probe = number;
-        Some(Query::Probe {
+        Some(Probe {
             number,
             uses_large_path,
         })
@@ -312,21 +302,6 @@ impl LargePaths {
     pub(crate) fn close(&mut self, peer: NodeId, out: &mut Vec<OutgoingFrame>) {
         if let Some(position) = self.paths.iter().position(|path| path.peer == peer) {
             out.append(&mut self.paths.remove(position).held);
-        }
-    }
-
-    /// Continues or closes the path to `peer`, whose features have become known.
-    pub(crate) fn features_learned(
-        &mut self,
-        now: Time,
-        peer: NodeId,
-        features: Features,
-        out: &mut Vec<OutgoingFrame>,
-    ) {
-        if !features.slow {
-            self.close(peer, out);
-        } else if let Some(path) = self.path_mut(peer) {
-            path.probe_at = now;
         }
     }
 

@@ -42,11 +42,6 @@ impl EntriesInTransit {
         let received = self.received.iter().map(|announcement| announcement.index);
         received.fold(self.awaited, Index::max)
     }
-
-    /// Makes this member repeat its announcement at once.
-    pub(crate) const fn send_again(&mut self) {
-        self.repeat_at = Time::ZERO;
-    }
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -81,11 +76,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             transit.awaited = awaited;
             transit.repeat_at = cx.now + cx.config.heartbeat;
             for peer in engine.membership().members().filter(|peer| *peer != me) {
-                let features = self.members.versions.features_or_ask(peer, cx);
-                if features.is_some_and(|features| features.slow) {
-                    let index = sending_to(cx, peer).min(sending).max(awaited);
-                    cx.send(peer, PeerMessage::InTransit(index));
-                }
+                let index = sending_to(cx, peer).min(sending).max(awaited);
+                cx.send(peer, PeerMessage::InTransit(index));
             }
         }
         transit

@@ -13,7 +13,7 @@ use consensus_api::{
     Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, Time, record,
 };
 
-use crate::legacy::reserved_sessions::{is_time_tick, time_tick};
+use crate::format::reserved_sessions::{is_time_tick, time_tick};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 use crate::replica::Replica;
 use crate::replica::context::Context;

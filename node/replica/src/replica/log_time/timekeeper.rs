@@ -91,7 +91,7 @@ fn micros(time: Time) -> i64 {
 /// The clocks that another member has reported.
 #[derive(Clone, Copy, Debug)]
 struct ClockOffsets {
-    wall: Option<Offset>,
+    wall: Offset,
     log: Option<Offset>,
     /// The round trip of the query in milliseconds, which bounds the error of the offsets.
     round_trip_ms: u32,
@@ -104,11 +104,11 @@ impl ClockOffsets {
     }
 
     /// Returns the offset closest to `other` that the member's wall clock may have.
-    fn wall_closest_to(&self, other: Offset) -> Option<Offset> {
-        let wall = self.wall?;
+    fn wall_closest_to(&self, other: Offset) -> Offset {
+        let wall = self.wall;
         let error = i64::from(self.round_trip_ms) * 1000;
         let correction = other.ahead_of(wall).clamp(-error, error);
-        Some(Offset(wall.0.saturating_add(correction)))
+        Offset(wall.0.saturating_add(correction))
     }
 }
 
@@ -170,10 +170,7 @@ impl Timekeeper {
         } else {
             None
         };
-        ClockReading {
-            wall: Some(wall),
-            log,
-        }
+        ClockReading { wall, log }
     }
 
     /// Records a peer's readings, which respond to a query that was sent at `asked`.
@@ -184,22 +181,21 @@ impl Timekeeper {
         now: Time,
         reading: ClockReading,
     ) {
-        let known = self
-            .others
-            .get(&from)
-            .and_then(|reported| reported.wall)
-            .zip(reading.wall);
         let round_trip = now.since(asked);
-        let read_at = match known {
+        let read_at = match self.others.get(&from) {
             _ if round_trip <= ROUND_TRIP_MAX => asked + round_trip / 2,
             // One of the two processes was paused. The peer's wall clock, compared with its earlier
             // report, shows when it responded.
-            Some((before, wall)) => before.monotonic_time_of(wall).max(asked).min(now),
+            Some(before) => before
+                .wall
+                .monotonic_time_of(reading.wall)
+                .max(asked)
+                .min(now),
             None => now,
         };
         self.has_new_report |= !self.is_settled(now);
         let offset = |reading_time| Offset::of(reading_time, read_at);
-        let wall = reading.wall.map(offset);
+        let wall = offset(reading.wall);
         let log = reading.log.map(offset);
         self.others.insert(
             from,
@@ -296,14 +292,12 @@ impl Timekeeper {
     }
 
     /// Returns whether the missing reports cannot change the result, because all voters have
-    /// reported or a majority of clocks agrees. Release 0.1.0 reports no clocks, so there is also
-    /// nothing to wait for if a voter runs it.
+    /// reported or a majority of clocks agrees.
     fn can_ignore_missing_reports(&self, members: &Membership) -> bool {
-        self.others.values().any(|reported| reported.wall.is_none())
-            || members
-                .voters()
-                .iter()
-                .all(|voter| self.wall_of(*voter).is_some())
+        members
+            .voters()
+            .iter()
+            .all(|voter| self.wall_of(*voter).is_some())
             || agreed(members, |voter| self.wall_of(voter)).is_some()
     }
 
@@ -360,7 +354,7 @@ impl Timekeeper {
             if voter == self.node {
                 Some(self.wall)
             } else {
-                self.others.get(&voter)?.wall_closest_to(self.wall)
+                Some(self.others.get(&voter)?.wall_closest_to(self.wall))
             }
         };
         let median = self.median_of_walls(now, members, closest).offset;
@@ -371,7 +365,7 @@ impl Timekeeper {
         if node == self.node {
             Some(self.wall)
         } else {
-            self.others.get(&node)?.wall
+            Some(self.others.get(&node)?.wall)
         }
     }
 

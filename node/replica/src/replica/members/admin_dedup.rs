@@ -10,7 +10,7 @@
 use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use consensus_api::{Membership, ProposalId};
 
-use crate::legacy::admin_sequence::AdminSequence;
+use crate::format::admin_sequence::AdminSequence;
 use crate::message::admin_request::AdminOutcome;
 
 /// Number of admin requests cached per incarnation of a node. It is twice the number that may be

@@ -22,7 +22,7 @@ use consensus_api::{
     Role, Time,
 };
 
-use crate::legacy::admin_sequence::AdminSequence;
+use crate::format::admin_sequence::AdminSequence;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;

@@ -35,7 +35,6 @@ use consensus_api::{
 use self::decision::BootstrapDecision;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
-use crate::message::state_checksum::StateChecksum;
 use crate::origin::Origin;
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::initial_state::InitialState;
@@ -58,9 +57,7 @@ pub(crate) struct Bootstrap<O> {
     pub(crate) continuation: Option<ClusterContinuation>,
     /// The other initial members that have responded to this store.
     responded: BTreeMap<NodeId, Response>,
-    /// The checksums of the initial states of members that run version 0.1.1.
-    pub(crate) checksums: BTreeMap<NodeId, StateChecksum>,
-    /// Whether all other initial members have responded with a hello and with the same state.
+    /// Whether all other initial members have responded with the same state.
     pub(crate) is_ready: bool,
     /// Set while the snapshot of the initial state is being written.
     pub(crate) saving: Option<BootstrapDecision>,
@@ -91,8 +88,7 @@ pub(crate) struct EngineStart<O> {
 #[derive(Debug)]
 struct Response {
     store: StoreId,
-    /// The member's hello. `None` for a version before 0.1.2.
-    hello: Option<Hello>,
+    hello: Hello,
 }
 
 impl<O: Clone> Bootstrap<O> {
@@ -134,7 +130,6 @@ impl<O: Clone> Bootstrap<O> {
             lineage: None,
             continuation: None,
             responded: BTreeMap::new(),
-            checksums: BTreeMap::new(),
             is_ready: false,
             saving: None,
             bootstrapped_by: None,
@@ -279,22 +274,10 @@ impl<O: Clone> Bootstrap<O> {
 
     /// Records a response to this store. Only initial members count, not members that were added
     /// later.
-    fn record_response(&mut self, member: NodeId, store: StoreId, hello: Option<Hello>) {
+    fn record_response(&mut self, member: NodeId, store: StoreId, hello: Hello) {
         if self.initial().is_voter(member) {
             self.differs = self.differs.filter(|other| *other != member); // the node was restarted
-            // A response from before the member's upgrade may arrive late.
-            let earlier = self
-                .responded
-                .get(&member)
-                .filter(|response| response.store == store)
-                .and_then(|response| response.hello);
-            self.responded.insert(
-                member,
-                Response {
-                    store,
-                    hello: hello.or(earlier),
-                },
-            );
+            self.responded.insert(member, Response { store, hello });
         }
     }
 
@@ -320,7 +303,7 @@ impl<O: Clone> Members<O> {
             .bootstrap
             .as_mut()
             .filter(|bootstrap| bootstrap.saving.is_none())?;
-        let mismatched = bootstrap.with_other_state(self.before_log.checksum());
+        let mismatched = bootstrap.with_other_state();
         // A *substitute* store replaces a damaged store, and a host does not know which groups its
         // damaged log contained. A substitute store does not respond, so all responders are new
         // stores.
@@ -335,7 +318,7 @@ impl<O: Clone> Members<O> {
             None
         };
         let was_ready = bootstrap.is_ready;
-        bootstrap.is_ready = initial.is_some() && bootstrap.all_know_cluster_ids();
+        bootstrap.is_ready = initial.is_some() && bootstrap.are_all_bootstrapping();
         let decision = initial.and_then(|members| bootstrap.decision(&cx.identity, members));
         if bootstrap.is_ready && !was_ready {
             let responded: Vec<_> = bootstrap
@@ -394,9 +377,6 @@ impl<O: Clone> Members<O> {
 
     /// Asks `member` which store it has recorded for this node.
     pub(crate) fn query_store(&self, member: NodeId, cx: &mut Context) {
-        if self.bootstrap.is_some() {
-            self.before_log.send_checksum(member, cx);
-        }
         self.send_hello(member, &PeerMessage::StoreQuery, cx);
     }
 
@@ -422,7 +402,6 @@ impl<O: Clone> Members<O> {
                 {
                     // The member has another store now, and has to respond again.
                     bootstrap.responded.remove(&from);
-                    bootstrap.checksums.remove(&from);
                 }
                 queries_back = !bootstrap.responded.contains_key(&from);
                 StoreVerdict::Bootstrapping
@@ -449,7 +428,6 @@ impl<O: Clone> Members<O> {
                 None => StoreVerdict::Unknown { as_of },
             },
         };
-        self.before_log.send_checksum(from, cx);
         // Query before responding, so that the other node responds to this node before it can vote.
         // Otherwise it could commit an entry with a third member and stop, and this node could
         // never replace it in the quorum.
@@ -473,7 +451,7 @@ impl<O: Clone> Members<O> {
         from: NodeId,
         store: StoreId,
         verdict: StoreVerdict,
-        hello: Option<Hello>,
+        hello: Hello,
         effective: &Membership,
         cx: &mut Context,
     ) -> bool {
@@ -494,7 +472,7 @@ impl<O: Clone> Members<O> {
                     .initial
                     .is_none_or(|initial| !initial.matches(&bootstrap.state))
         };
-        let foreign = hello.and_then(|hello| hello.origin).filter(is_foreign);
+        let foreign = hello.origin.filter(is_foreign);
         match verdict {
             StoreVerdict::Bootstrapping => bootstrap.record_response(from, store, hello),
             StoreVerdict::Awaited if foreign.is_some() => {

@@ -16,7 +16,7 @@ use consensus_api::{
 
 use crate::cluster_version::ClusterVersion;
 use crate::config::NodeConfig;
-use crate::legacy::admin_sequence::AdminSequence;
+use crate::format::admin_sequence::AdminSequence;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
 use crate::message::peer_message::PeerMessage;
 use crate::origin::Origin;
@@ -32,11 +32,7 @@ use crate::replica::requests::proposals::InternalProposal;
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sets the state machine version that this node runs. The default is 0.
     pub fn set_machine_version(&mut self, machine: u32) {
-        let mut own = ClusterVersion::with_machine(machine);
-        if Self::CHANGES_LEADERLESS {
-            own = own.highest(ClusterVersion::WITH_LEADERLESS_CHANGES);
-        }
-        self.members.versions.own = own;
+        self.members.versions.own = ClusterVersion::with_machine(machine);
     }
 
     /// Sets the schema of this node's commands, which is unknown until then.
@@ -112,7 +108,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let members = &mut *self.members;
         let cx = &mut self.cx;
         let peers = &mut members.peers;
-        peers.discovery.discover(effective, &members.versions, cx);
+        peers.discovery.discover(effective, cx);
         peers.unknown.review(effective, cx);
         let have_connections_changed =
             std::mem::take(&mut peers.discovery.have_connections_changed);
@@ -151,10 +147,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// [`Action::AnswerAdmin`](crate::Action::AnswerAdmin).
     pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
-        let (request, is_forced) = request.split_forced();
         self.members.admin.submit(
             request,
-            is_forced,
+            false,
             ticket,
             self.engine.membership(),
             &mut self.cx,

@@ -4,8 +4,8 @@
 //! Store IDs are random, so a store that the membership records belongs to the cluster. With any
 //! other store, the node first exchanges a [`Hello`], and drops the store's messages until then.
 //! The hello is attached to store queries, and to the *verdicts* that respond to them with the
-//! store that is recorded for the querying node. So the handshake works on every transport, for
-//! each group of a host, and with versions that have no cluster IDs.
+//! store that is recorded for the querying node. So the handshake works on every transport, and
+//! for each group of a host.
 //!
 //! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
 //! in a handshake. The *origin* is the cluster ID, with the digest of the cluster's initial state.
@@ -27,7 +27,7 @@ use crate::status::Status;
 pub(crate) enum Relation {
     SameCluster,
     OtherCluster,
-    /// One of the nodes has not joined a cluster yet, or runs a version without cluster IDs.
+    /// One of the nodes has not joined a cluster yet, or the peer has sent no hello.
     Undecided,
 }
 
@@ -75,7 +75,7 @@ impl<O: Clone> Members<O> {
     ) -> bool {
         let is_recorded = |members: &Membership| members.store(peer) == Some(store);
         let is_added = effective.contains(peer) && effective.store(peer).is_none();
-        // A new member that runs a version without cluster IDs does not respond to a handshake.
+        // Without a cluster ID, a handshake could not tell two clusters apart.
         let is_unchecked = is_added && cx.origin.get().is_none();
         // A member that is added again may have a new disk. A late message of the lost disk must
         // not get that disk recorded, so the former store needs a new handshake.
@@ -207,8 +207,8 @@ impl PeerRecord {
     }
 }
 
-/// Decides whether a peer belongs to the same cluster. `other` is `None` for a peer that runs a
-/// version before 0.1.2.
+/// Decides whether a peer belongs to the same cluster. `other` is `None` for a query without a
+/// hello.
 fn relation(own: &Hello, other: Option<&Hello>, known: PeerRecord) -> Relation {
     use PeerRecord::{Listed, NoVerdict, Recorded};
     use Relation::{OtherCluster, SameCluster, Undecided};
@@ -216,7 +216,6 @@ fn relation(own: &Hello, other: Option<&Hello>, known: PeerRecord) -> Relation {
     match (own.origin, other.and_then(|other| other.origin)) {
         (Some(own), Some(other)) if own.is_same(&other) => SameCluster,
         (Some(_), Some(_)) => OtherCluster,
-        // A version before 0.1.2 would derive different session IDs.
         (Some(_), None) if other.is_none() => Undecided,
         _ if known == Recorded => SameCluster,
         (None, _) if own.is_empty && known == Listed => SameCluster,

@@ -12,7 +12,6 @@ use crate::cluster_version::ClusterVersion;
 use crate::log_field::log_field;
 use crate::message::hello::Hello;
 use crate::message::peer_message::StoreVerdict;
-use crate::message::state_checksum::StateChecksum;
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, SharedOrigin};
 use crate::replica::members::bootstrap::EngineStart;
@@ -24,15 +23,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the newest committed membership.
     pub(crate) fn committed_members(&self) -> &Membership {
         self.members.removal.committed_membership()
-    }
-
-    /// Records the digest of the initial state that the state machine still holds.
-    pub(crate) fn set_initial_state(
-        &mut self,
-        state: &InitialState,
-        checksum: Option<StateChecksum>,
-    ) {
-        self.members.before_log.set_initial(state, checksum);
     }
 
     /// Makes the ID of the cluster that this node bootstraps begin with `lineage`. Call it before
@@ -55,7 +45,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the ID of the cluster. Returns `None` until the node has bootstrapped or joined a
-    /// cluster, and while a member runs a version before 0.1.2.
+    /// cluster. A cluster that was bootstrapped without an ID gets one once all members have run.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.cx.origin.get().map(|origin| origin.id)
     }
@@ -162,7 +152,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.queue.skip_to(index);
         self.apply.snapshot = index;
         self.log.commit = index;
-        self.members.before_log.is_saved = index == Index::ZERO;
         self.become_member(members);
         self.guard_first_entry(Index::ZERO);
     }
@@ -254,13 +243,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         store: StoreId,
         asked: StoreId,
         verdict: StoreVerdict,
-        hello: Option<Hello>,
+        hello: Hello,
     ) {
         if asked != self.cx.identity.store {
             return; // for an earlier store, or for a copy of this node
         }
         if !self.members.is_bootstrapping() {
-            let relation = self.hello_received(peer, store, hello, Some(verdict));
+            let relation = self.hello_received(peer, store, Some(hello), Some(verdict));
             return self.members.verdict_for_member(
                 peer,
                 store,
@@ -278,7 +267,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.engine.membership(),
             &mut self.cx,
         ) {
-            if let Some(origin) = hello.and_then(|hello| hello.origin) {
+            if let Some(origin) = hello.origin {
                 self.cx.origin.shared.get_or_init(|| origin);
             }
             self.become_member(Membership::default());

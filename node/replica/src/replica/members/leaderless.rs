@@ -7,13 +7,10 @@
 //! Two coordinators do no harm, because the engine refuses a change that another change overtakes.
 //! A member that reaches no quorum acts like a member without a leader.
 //!
-//! Releases before 0.1.3 cannot follow a membership entry of such an engine. So no change begins
-//! before all members have agreed on a level that excludes those releases. A dead member reports no
-//! version, so that agreement cannot wait until a member has to be replaced.
+//! No change begins before the members have agreed on the level that has such membership entries.
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::internal::program_name;
 use consensus_api::{Engine, Event, NodeId};
 
 use crate::cluster_version::{ClusterVersion, unreported_version};
@@ -39,7 +36,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns whether the members have agreed on a level at which the engine may change them.
     pub(crate) fn may_change_members(&self) -> bool {
         let agreed = self.members.versions.agreed;
-        !Self::CHANGES_LEADERLESS || agreed.covers(ClusterVersion::WITH_LEADERLESS_CHANGES)
+        !Self::CHANGES_LEADERLESS || agreed.covers(ClusterVersion::BASELINE)
     }
 
     /// Updates this member's [`Contacts`].
@@ -89,25 +86,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .upgrade(self.cx.identity.node, self.engine.membership());
         // After a restart, the agreement may be among the entries that are not dispatched yet.
         let is_replaying = self.apply.queue.next() < self.cx.engine_status.last;
-        let mut obstacles = Vec::new();
-        for (node, version) in upgrade.behind {
-            match version {
-                Some(version) if !version.covers(ClusterVersion::WITH_LEADERLESS_CHANGES) => {
-                    obstacles.push(format!(
-                        "node {node} runs quorate before 0.1.3; upgrade it first"
-                    ));
-                }
-                None if !is_replaying => obstacles.push(format!(
+        let silent = upgrade
+            .behind
+            .iter()
+            .filter(|(_, version)| version.is_none());
+        let obstacles: Vec<_> = silent
+            .map(|(node, _)| {
+                format!(
                     "{} (if its disk is lost, restore a backup into a new cluster)",
-                    unreported_version(node)
-                )),
-                _ => {}
-            }
-        }
-        if obstacles.is_empty() && upgrade.awaits_finalize && !is_replaying {
-            obstacles.push(format!("run `{} upgrade finalize` first", program_name()));
-        }
-        if obstacles.is_empty() {
+                    unreported_version(*node)
+                )
+            })
+            .collect();
+        if is_replaying || obstacles.is_empty() {
             return AdminOutcome::NotTaken;
         }
         AdminOutcome::Refused(

@@ -35,10 +35,7 @@ use self::state_before_log::StateBeforeLog;
 use self::stores::StoreGuard;
 use self::transport_peers::TransportPeers;
 use self::versions::Versions;
-use crate::cluster_version::ClusterVersion;
 use crate::config::NodeConfig;
-use crate::message::running_version::RunningVersion;
-use crate::replica::context::Context;
 
 /// The replica's state about the members of its cluster. `O` is the type of the engine's options.
 #[derive(Debug)]
@@ -74,7 +71,7 @@ impl<O> Members<O> {
             peers: TransportPeers::new(config.election_timeout_min * 4, summary),
             stores: StoreGuard::new(is_substitute),
             removal: RemovalDetector::recover(identity.node, initial_members, snapshot, summary),
-            before_log: StateBeforeLog::recover(snapshot, summary),
+            before_log: StateBeforeLog::recover(summary),
             handshakes: Handshakes::default(),
             former_stores: FormerStores::default(),
             bootstrap,
@@ -88,29 +85,6 @@ impl<O> Members<O> {
             && !self.admin.is_busy()
             && self.peers.is_settled()
             && self.removal.next_deadline() == Time::MAX
-    }
-
-    /// Handles a member's report of its version and its schema digest. With `asks`, responds with
-    /// this node's version.
-    pub(crate) fn version_received(
-        &mut self,
-        from: NodeId,
-        version: ClusterVersion,
-        schema: u32,
-        running: Option<RunningVersion>,
-        asks: bool,
-        cx: &mut Context,
-    ) {
-        self.peers.records.version_received(from);
-        if cx.origin.get().is_some() && !version.has_cluster_ids() {
-            cx.warn(format!("node {from} runs a version before 0.1.2, which cannot be a member of a cluster that has an ID; upgrade it"));
-        }
-        if self
-            .versions
-            .record_report(from, version, schema, running, asks, cx)
-        {
-            self.peers.discovery.query_now(cx.now);
-        }
     }
 }
 

@@ -4,15 +4,13 @@
 //! A member that runs a version above the agreed version queries the others, and includes its own
 //! version. The leader, or the first voter of a leaderless engine, proposes the lowest version once
 //! it has a recent report from every member. If a member is downgraded at that moment, the
-//! agreement entry stops it. A member may offer less than it runs: see [`finalize`] and
-//! [`on_demand`].
+//! agreement entry stops it. A member may offer less than it runs: see [`finalize`].
 //!
 //! The *agreed version* is the version that all members support, as the log records it. A
 //! *command schema* describes the encoding of a program's commands.
 
 mod command_schemas;
 mod finalize;
-pub(crate) mod on_demand;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,10 +21,8 @@ use consensus_api::{Membership, NodeId, Role, Time};
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 use crate::message::running_version::RunningVersion;
-use crate::peer_support::Features;
 use crate::replica::context::Context;
 use crate::replica::members::versions::command_schemas::CommandSchemas;
-use crate::replica::members::versions::on_demand::Repeats;
 
 /// The version of this node, the agreed version, and the versions that other members have reported.
 #[derive(Debug)]
@@ -38,10 +34,8 @@ pub(crate) struct Versions {
     /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
     /// that offers an earlier version. Such a cluster has no version to roll back to.
     pub(crate) is_cluster_new: bool,
-    /// The time at which a queued agreement that a request has proposed is withdrawn, or
-    /// [`Time::MAX`].
+    /// The time at which a queued finalization is withdrawn, or [`Time::MAX`].
     withdraw_at: Time,
-    key_repeats: Repeats,
     reports: BTreeMap<NodeId, VersionReport>,
     /// The time of the next round of queries.
     query_at: Time,
@@ -78,8 +72,6 @@ struct MemberVersion {
     runs: ClusterVersion,
     /// The highest version that the members may agree on without the operator.
     offers: ClusterVersion,
-    /// The highest level of quorate that the member supports.
-    core_max: u32,
 }
 
 impl Versions {
@@ -90,7 +82,6 @@ impl Versions {
             is_manual,
             is_cluster_new: false,
             withdraw_at: Time::MAX,
-            key_repeats: Repeats::NOW,
             reports: BTreeMap::default(),
             query_at: Time::ZERO,
             deadline: Time::MAX,
@@ -104,8 +95,8 @@ impl Versions {
     }
 
     /// Returns whether this node offers a version above the agreed version.
-    const fn is_ahead(&self) -> bool {
-        !self.agreed.covers(self.own) && !self.holds_back()
+    fn is_ahead(&self) -> bool {
+        !self.agreed.covers(self.offered())
     }
 
     /// Returns whether this node offers a version above the agreed version, and no member is known
@@ -113,7 +104,8 @@ impl Versions {
     pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
         let is_behind = |member| match self.reports.get(&member) {
             Some(VersionReport::Runs(version, _)) => {
-                self.agreed.covers(version.offers.lowest(self.own))
+                let offers = version.offers.highest(ClusterVersion::BASELINE);
+                self.agreed.covers(offers.lowest(self.offered()))
             }
             report => report == Some(&VersionReport::TimedOut),
         };
@@ -134,12 +126,6 @@ impl Versions {
             && !self.is_ahead()
             && !self.schemas.are_mixed()
             && self.next_deadline() == Time::MAX
-    }
-
-    /// Returns whether `node` has reported its version. If so, it can decode messages that release
-    /// 0.1.0 cannot.
-    pub(crate) fn has_sent_version(&self, node: NodeId) -> bool {
-        matches!(self.reports.get(&node), Some(VersionReport::Runs(..)))
     }
 
     /// Schedules a new exchange of versions and schemas, because a peer has connected.
@@ -190,7 +176,7 @@ impl Versions {
     /// Returns the lowest offer of all members, if each has reported its version at or after
     /// `since`.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
-        let mut lowest = self.own;
+        let mut lowest = self.offered();
         for member in members.members().filter(|member| *member != me) {
             match self.reports.get(&member)? {
                 VersionReport::Runs(version, at) if *at >= since => {
@@ -208,11 +194,8 @@ impl Versions {
     pub(crate) fn agree(&mut self, version: ClusterVersion) {
         let agreed = self.agreed.highest(version);
         if agreed != self.agreed {
-            if self.holds_back() {
-                // Members before 0.1.3 have not compared their schemas with this node's schema.
-                self.schemas.resend_digest();
-            }
             self.agreed = agreed;
+            self.agreeing_until = Time::ZERO;
             if agreed.machine >= self.own.machine {
                 self.withdraw_at = Time::MAX;
             }
@@ -233,11 +216,7 @@ impl Versions {
         } = self;
         let mut upgrade = Upgrade {
             agreed: *agreed,
-            // A level that was agreed on demand is above the level that this node offers.
-            own: ClusterVersion {
-                core: own.core.max(agreed.core),
-                ..*own
-            },
+            own: *own,
             waited: *waited,
             behind: Vec::new(),
             awaits_finalize: self.holds_back(),
@@ -264,37 +243,30 @@ impl Versions {
         self.changes
     }
 
-    /// Records the version that a member `offers` with its schema digest, and the version that it
-    /// runs. With `asks`, responds with this node's version. Returns whether the report is new.
+    /// Records the version that a member `offers`, and the version that it runs. With `asks`,
+    /// responds with this node's version.
     pub(crate) fn record_report(
         &mut self,
         from: NodeId,
         offers: ClusterVersion,
-        schema: u32,
-        running: Option<RunningVersion>,
+        running: RunningVersion,
         asks: bool,
         cx: &mut Context,
-    ) -> bool {
+    ) {
         self.is_cluster_new &= offers.machine >= self.own.machine;
-        let (runs, schema) = match running {
-            Some(running) => (running.version, running.schema),
-            // The member does not know this node's digest, so it would not send its full schema.
-            None if self.holds_back() => (offers, 0),
-            None => (offers, schema),
+        let runs = ClusterVersion {
+            core: running.core_max,
+            ..running.version
         };
-        let core_max = running.map_or(runs.core, |running| running.core_max);
-        let version = MemberVersion {
-            runs,
-            offers,
-            core_max,
-        };
+        let version = MemberVersion { runs, offers };
         // Another version of the state machine may have other commands, so its schema is not
         // compared.
         let is_same_version = runs.machine == self.own.machine;
-        if self
-            .schemas
-            .record_digest(cx.now, from, if is_same_version { schema } else { 0 })
-        {
+        if self.schemas.record_digest(
+            cx.now,
+            from,
+            if is_same_version { running.schema } else { 0 },
+        ) {
             cx.send(
                 from,
                 PeerMessage::PayloadSchema(PayloadSchema::clone(self.schemas.own())),
@@ -312,7 +284,6 @@ impl Versions {
             // The reports of the other members may be too old for an agreement.
             self.query_at = cx.now;
         }
-        is_new
     }
 
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
@@ -320,57 +291,23 @@ impl Versions {
         let running = RunningVersion {
             version: self.own,
             schema: self.schemas.own_digest(),
-            core_max: ClusterVersion::supported(self.own.machine).core,
+            core_max: self.own.core,
         };
         let message: NodeMessage = PeerMessage::Version {
-            version: self.offered(cx),
+            version: self.offered(),
             asks,
-            // The digest does not describe the commands of an earlier version.
-            schema: if self.holds_back() { 0 } else { running.schema },
-            supports_placement: true,
-            supports_health: cx.health_enabled_at.is_some(),
-            supports_slow: true,
         };
         cx.send_with(to, &message, running.attachment(), None);
     }
 
-    /// Returns the features of `peer`. If they are unknown, requests its version.
-    pub(crate) fn features_or_ask(&self, peer: NodeId, cx: &mut Context) -> Option<Features> {
-        let features = cx.peer_support.of(peer);
-        if features.is_none() {
-            self.send_version(peer, true, cx);
-        }
-        features
-    }
-
-    /// Requests the members' addresses from `node`. A node that has not reported its version may be
-    /// unable to decode that request, so it is asked for its version instead. Returns whether the
-    /// addresses were requested.
-    pub(crate) fn ask_for_members(&self, node: NodeId, cx: &mut Context) -> bool {
-        let has_sent_version = self.has_sent_version(node);
-        if has_sent_version {
-            cx.send(node, PeerMessage::MembersWanted);
-        } else {
-            self.send_version(node, true, cx);
-        }
-        has_sent_version
-    }
-
-    /// Sends the digest of this node's command schema to `member`, if the schema is known.
-    pub(crate) fn send_schema_digest(&self, member: NodeId, cx: &mut Context) {
-        if self.schemas.own_digest() != 0 {
-            self.send_version(member, true, cx);
-        }
-    }
-
-    /// Sends the digest of this node's command schema to all members, unless that was done since
-    /// the last new connection.
+    /// Exchanges versions and digests of command schemas with all members, unless that was done
+    /// since the last new connection.
     pub(crate) fn broadcast_schema_digest(&mut self, members: &Membership, cx: &mut Context) {
         let me = cx.identity.node;
         if !self.schemas.is_digest_sent {
             for member in members.members().filter(|member| *member != me) {
                 self.schemas.is_digest_sent = true;
-                self.send_schema_digest(member, cx);
+                self.send_version(member, true, cx);
             }
         }
     }
@@ -433,23 +370,83 @@ impl Versions {
         self.next_agreement(members, cx)
     }
 
-    /// Returns the version to propose, if this node is the proposer, no proposal is in flight, and
-    /// all reports are recent.
+    /// Returns the version that this node should propose, if no proposal is in flight, and all
+    /// reports are recent.
     fn next_agreement(&mut self, members: &Membership, cx: &Context) -> Option<ClusterVersion> {
+        // A proposal would replace a queued finalization.
+        if self.agreeing_until > cx.now || self.withdraw_at != Time::MAX {
+            return None;
+        }
         let me = cx.identity.node;
-        let proposes = match cx.engine_status.role {
+        let is_proposer = match cx.engine_status.role {
             Role::Leader => true,
             Role::Peer => members.voters().first() == Some(&me),
             _ => false,
         };
-        if !proposes || self.agreeing_until > cx.now {
-            return None;
-        }
         let lowest = self.lowest(members, me, cx.now - cx.config.election_timeout_max)?;
-        if self.agreed.covers(lowest) {
+        let baseline = self.agreed.highest(ClusterVersion::BASELINE);
+        let version = if is_proposer {
+            baseline.highest(lowest)
+        } else if !lowest.covers(ClusterVersion::BASELINE) {
+            // Release 0.1.3 supports the baseline without offering it, so as the proposer it would
+            // never propose it.
+            baseline
+        } else {
+            return None;
+        };
+        if self.agreed.covers(version) {
             return None;
         }
         self.agreeing_until = cx.now + cx.config.request_timeout;
-        Some(self.agreed.highest(lowest))
+        Some(version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::voters;
+    use crate::replica::context::tests::context;
+
+    const fn version(core: u32, machine: u32) -> ClusterVersion {
+        ClusterVersion { core, machine }
+    }
+
+    /// Returns what node 1 proposes in a new cluster that `leader` leads. All members run version 1
+    /// of the state machine, and the others offer `offers`.
+    fn proposal(leader: u64, is_manual: bool, offers: ClusterVersion) -> Option<ClusterVersion> {
+        let mut cx = context(leader);
+        let mut versions = Versions::new(is_manual);
+        versions.own = ClusterVersion::with_machine(1);
+        versions.agree(ClusterVersion::BOOTSTRAPPED);
+        let running = RunningVersion {
+            version: version(offers.core, 1),
+            schema: 0,
+            core_max: 2,
+        };
+        let members = voters(&[1, 2, 3]);
+        for node in [2, 3] {
+            assert_eq!(
+                versions.exchange(&members, false, &mut cx),
+                None,
+                "node {node} is silent"
+            );
+            versions.record_report(NodeId(node), offers, running, false, &mut cx);
+        }
+        assert_eq!(versions.upgrade(NodeId(1), &members).behind, []);
+        versions.exchange(&members, false, &mut cx)
+    }
+
+    #[test]
+    fn baseline_that_peers_support_without_offering_is_proposed_by_any_member() {
+        assert_eq!(proposal(1, false, version(1, 1)), Some(version(2, 1)));
+        assert_eq!(proposal(2, false, version(1, 1)), Some(version(2, 0)));
+        assert_eq!(proposal(2, false, version(2, 1)), None);
+    }
+
+    #[test]
+    fn held_back_version_is_not_proposed_with_baseline() {
+        assert_eq!(proposal(1, true, version(2, 1)), Some(version(2, 0)));
+        assert_eq!(proposal(1, false, version(1, 0)), Some(version(2, 0)));
     }
 }

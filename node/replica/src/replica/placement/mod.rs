@@ -109,13 +109,6 @@ impl PlacementState {
         self.is_stopping = true;
     }
 
-    /// Makes a round due if `peer`, whose features have become known, is the leader.
-    pub(crate) fn features_learned(&mut self, peer: NodeId) {
-        if self.term.is_some_and(|term| term.leader == peer) {
-            self.round_at = Time::ZERO;
-        }
-    }
-
     /// Records the round trip of a clock query.
     pub(crate) fn clock_message_received(
         &mut self,
@@ -297,10 +290,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if cx.leads() {
             return placement.update_reason(rank, engine, cx);
         }
-        if let Some(term) = placement.term
-            && let Some(features) = self.members.versions.features_or_ask(term.leader, cx)
-            && features.placement
-        {
+        if let Some(term) = placement.term {
             let round_trips = placement
                 .measurements
                 .as_ref()

@@ -1,20 +1,19 @@
 //! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on
 //! the leader.
 //!
-//! A *generation* is a term or a ballot. An *incarnation* is one run of a node. *Log time* is the
-//! timestamp of entries, which is equal on all nodes.
+//! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use bytes::Bytes;
 use consensus_api::internal::DedupTable;
 use consensus_api::internal::mutation::mutated;
-use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId};
+use consensus_api::{Entry, EntryKind, Membership, NodeId, ProposalId};
 
-use crate::legacy::agreement::Agreement;
+use crate::format::agreement::Agreement;
+use crate::format::request_header::RequestHeader;
 use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::replica::context::Context;
 use crate::replica::retry_timer::RetryTimer;
-use crate::request_header::RequestHeader;
 
 /// The state of proposal forwarding, on both the sending and the receiving side.
 #[derive(Debug, Default)]
@@ -27,9 +26,6 @@ pub(crate) struct Forwarding {
     pub(crate) backoff: RetryTimer,
     /// The leader that the transport reports as unreachable, until a message from it arrives.
     unreachable_leader: Option<NodeId>,
-    /// The generation whose leader rejected an entry because of its time. Release 0.1.0 does that
-    /// if its own clock is behind.
-    omits_time_in: Option<Generation>,
 }
 
 impl Forwarding {
@@ -57,29 +53,6 @@ impl Forwarding {
     /// Starts the backoff after a rejection. This node may learn the new leader meanwhile.
     pub(crate) fn start_backoff(&mut self, cx: &Context) {
         self.backoff = RetryTimer::until(cx.now + cx.config.heartbeat / 10);
-    }
-
-    /// Omits the time from forwarded entries until the leader changes, because the leader rejected
-    /// an entry for its time.
-    pub(crate) fn omit_time(&mut self, cx: &Context) {
-        self.omits_time_in = Some(cx.engine_status.generation);
-    }
-
-    /// Returns the time for new entries, given the current `log_time`. Only the leader needs to
-    /// know log time, so it gets `None` until then.
-    pub(crate) fn time_for_new_entries(
-        &self,
-        leader: NodeId,
-        log_time: Option<LogTime>,
-        cx: &Context,
-    ) -> Option<LogTime> {
-        if leader == cx.identity.node {
-            return log_time;
-        }
-        if self.omits_time_in == Some(cx.engine_status.generation) {
-            return Some(LogTime::ZERO);
-        }
-        Some(log_time.unwrap_or(LogTime::ZERO))
     }
 
     /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and

@@ -185,10 +185,6 @@ impl<P, R> Requests<P, R> {
                 let error = too_large_for_leader(leader, bytes, bytes_max);
                 self.proposals.end(sequence, &error);
             }
-            ForwardRefusal::ClockAhead => {
-                self.forwarding.omit_time(cx);
-                self.proposals.retry_rejected(sequence);
-            }
         }
     }
 

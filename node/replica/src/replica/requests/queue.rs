@@ -11,8 +11,8 @@ use consensus_api::{
     Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, Time,
 };
 
+use crate::format::request_header::RequestHeader;
 use crate::replica::outputs::Tickets;
-use crate::request_header::RequestHeader;
 
 /// Commands of an entry that arrived within this interval share a deadline.
 const DEADLINE_GRANULARITY: Duration = Duration::from_millis(1);

@@ -10,10 +10,9 @@
 //! an entry that only advances log time, the timestamp that all nodes share.
 
 use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::internal::program_name;
 use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 
-use crate::legacy::reserved_sessions::time_tick;
+use crate::format::reserved_sessions::time_tick;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;
 use crate::replica::context::Context;
@@ -74,11 +73,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
              has sent it a snapshot of entry {} or later",
             fetch.least
         );
-        let remedy = format!(
-            "keep a majority running, including a member with an intact state; if that member runs an earlier release, run \
-             `{} snapshot` on it. If no member has an intact state, restore a backup",
-            program_name()
-        );
+        let remedy = "keep a majority running, including a member with an intact state; if no member has an intact state, restore a backup";
         findings
             .conditions
             .push(Condition::error(ProblemKind::DataDamaged, cause, remedy).subject("state"));

@@ -11,7 +11,7 @@
 //!   snapshot delegates the transfer first.
 //!
 //! An impaired voter reports to the other voters in each *round*, twice per election timeout. A
-//! healthy voter sends nothing, like a member of an earlier release, and is judged by its log. A
+//! healthy voter sends nothing, and is judged by its log. A
 //! lag is an impairment after one round, but lasting only after [`LASTING_ROUNDS`]. So a leader has
 //! the reports of equally slow voters before it would hand over.
 //!

@@ -1,7 +1,6 @@
 //! [`Reports`]: the exchange of impairments between the voters.
 //!
 //! A report goes to all voters, so that a new leader knows the impairments from its first moment.
-//! Earlier releases cannot decode a report, so a voter is asked for its version first.
 //!
 //! An *impairment* is a reason why a voter would be a poor leader. A *round* is half an election
 //! timeout. A *quiescent* group is idle, and has no rounds.
@@ -44,7 +43,7 @@ impl Reports {
 
     /// Ages the received reports, drops former members, and makes this member's report due.
     pub(super) fn begin_round(&mut self, members: &Membership) {
-        self.send_again();
+        self.sent = None;
         self.received.retain(|node, report| {
             report.rounds_left -= 1;
             report.rounds_left > 0 && members.contains(*node)
@@ -58,11 +57,6 @@ impl Reports {
             rounds_left: REPORT_ROUNDS,
         };
         self.received.insert(from, report);
-    }
-
-    /// Makes this member's report due.
-    pub(crate) const fn send_again(&mut self) {
-        self.sent = None;
     }
 }
 
@@ -84,10 +78,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         reports.sent = Some(impairment);
         for &voter in members.voters().iter().filter(|voter| **voter != me) {
-            let features = self.members.versions.features_or_ask(voter, cx);
-            if features.is_some_and(|features| features.slow) {
-                cx.send(voter, PeerMessage::Impaired(impairment));
-            }
+            cx.send(voter, PeerMessage::Impaired(impairment));
         }
     }
 }

@@ -12,8 +12,6 @@ const LARGE: usize = 300 << 10;
 struct Sender {
     paths: LargePaths,
     config: NodeConfig,
-    /// The features of the peer.
-    features: Option<Features>,
     now: Time,
     out: Vec<OutgoingFrame>,
 }
@@ -22,7 +20,6 @@ impl Sender {
     /// Returns a sender whose path is open, with the large entry 1 and probe 2 in transit.
     fn with_open_path() -> Self {
         let mut sender = Self::default();
-        sender.report_version(true);
         sender.send(1, LARGE);
         assert_eq!(sender.tick(), Some(probe(1, false)));
         sender.acknowledge(1);
@@ -51,29 +48,18 @@ impl Sender {
             uses_large_path: false,
         };
         self.paths
-            .route(self.now, &self.config, self.features, frame, &mut self.out);
+            .route(self.now, &self.config, frame, &mut self.out);
     }
 
-    /// Advances the clock to the deadline, and returns the query that is then due.
-    fn tick(&mut self) -> Option<Query> {
+    /// Advances the clock to the deadline, and returns the probe that is then due.
+    fn tick(&mut self) -> Option<Probe> {
         self.now = self.paths.deadline();
-        self.paths
-            .tick(self.now, &self.config, PEER, self.features, &mut self.out)
+        self.paths.tick(self.now, &self.config, PEER, &mut self.out)
     }
 
     fn acknowledge(&mut self, number: u64) {
         self.paths
             .acknowledged(self.now, &self.config, PEER, number, &mut self.out);
-    }
-
-    fn report_version(&mut self, is_supported: bool) {
-        let features = Features {
-            slow: is_supported,
-            ..Features::default()
-        };
-        self.features = Some(features);
-        self.paths
-            .features_learned(self.now, PEER, features, &mut self.out);
     }
 
     /// Takes the entry of each sent frame, and whether the frame uses the path for large frames.
@@ -85,8 +71,8 @@ impl Sender {
     }
 }
 
-const fn probe(number: u64, uses_large_path: bool) -> Query {
-    Query::Probe {
+const fn probe(number: u64, uses_large_path: bool) -> Probe {
+    Probe {
         number,
         uses_large_path,
     }
@@ -98,8 +84,6 @@ fn frames_change_path_only_after_previous_path_is_empty() {
     sender.send(1, 10);
     sender.send(2, LARGE);
     sender.send(3, 10);
-    assert_eq!(sender.tick(), Some(Query::Version));
-    sender.report_version(true);
     assert_eq!(sender.tick(), Some(probe(1, false)));
     assert_eq!(sender.sent(), [(1, false)]);
     sender.acknowledge(1);
@@ -146,45 +130,33 @@ fn large_frame_on_closing_path_opens_it_again() {
 
 #[test]
 fn held_frames_without_response_are_sent_after_timeout() {
-    for is_supported in [false, true] {
-        let mut sender = Sender::default();
-        if is_supported {
-            sender.report_version(true);
-        }
-        sender.send(1, LARGE);
-        while sender.out.is_empty() {
-            let query = sender.tick();
-            assert!(is_supported || !matches!(query, Some(Query::Probe { .. })));
-        }
-        assert_eq!(sender.now, Time::ZERO + sender.config.election_timeout_min);
-        assert_eq!(sender.sent(), [(1, is_supported)]);
+    let mut sender = Sender::default();
+    sender.send(1, LARGE);
+    while sender.out.is_empty() {
+        sender.tick();
     }
+    assert_eq!(sender.now, Time::ZERO + sender.config.election_timeout_min);
+    assert_eq!(sender.sent(), [(1, true)]);
 }
 
 #[test]
 fn held_entries_beyond_inflight_limit_are_sent_at_once() {
-    for is_supported in [false, true] {
-        let mut sender = Sender::default();
-        sender.config.inflight_bytes_max = LARGE + LARGE / 2;
-        if is_supported {
-            sender.report_version(true);
+    let mut sender = Sender::default();
+    sender.config.inflight_bytes_max = LARGE + LARGE / 2;
+    for index in 1..=3 {
+        assert_eq!(sender.sent(), []);
+        sender.send(index, LARGE);
+        if sender.paths.next_due(Time::ZERO).is_some() {
+            sender.tick();
         }
-        for index in 1..=3 {
-            assert_eq!(sender.sent(), []);
-            sender.send(index, LARGE);
-            if sender.paths.next_due(Time::ZERO).is_some() {
-                sender.tick();
-            }
-        }
-        assert_eq!(sender.sent(), [1, 2, 3].map(|index| (index, is_supported)));
     }
+    assert_eq!(sender.sent(), [1, 2, 3].map(|index| (index, true)));
 }
 
 #[test]
 fn forwarded_proposals_beyond_inflight_limit_stay_held() {
     let mut sender = Sender::default();
     sender.config.inflight_bytes_max = LARGE;
-    sender.report_version(true);
     for sequence in 1..=3 {
         sender.route(sequence, LARGE, Some(sequence.into()));
     }
@@ -200,16 +172,6 @@ fn entries_of_an_earlier_stage_do_not_count_as_held() {
     assert_eq!(sender.tick(), Some(probe(3, true)));
     sender.send(2, 10);
     assert_eq!(sender.paths.next_due(sender.now), None);
-}
-
-#[test]
-fn peer_of_earlier_release_gets_frames_on_data_lane() {
-    let mut sender = Sender::default();
-    sender.send(1, LARGE);
-    sender.report_version(false);
-    sender.send(2, LARGE);
-    assert_eq!(sender.sent(), [(1, false), (2, false)]);
-    assert_eq!(sender.paths.deadline(), Time::MAX);
 }
 
 #[test]

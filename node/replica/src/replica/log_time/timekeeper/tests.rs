@@ -35,9 +35,9 @@ impl Cluster {
         LogTime(self.real_time().0.saturating_add_signed(log_offset))
     }
 
-    fn record_reading(&mut self, from: u64, wall: Option<i64>, log: Option<i64>) {
+    fn record_reading(&mut self, from: u64, wall: i64, log: Option<i64>) {
         let reading = ClockReading {
-            wall: wall.map(|offset| self.wall(offset)),
+            wall: self.wall(wall),
             log: log.map(|offset| self.wall(offset)),
         };
         self.timekeeper
@@ -62,7 +62,7 @@ impl Cluster {
     fn settled(clocks: &[i64]) -> Self {
         let mut cluster = Self::new(clocks.len() as u64, clocks[0]);
         for (node, clock) in (1..).zip(clocks).skip(1) {
-            cluster.record_reading(node, Some(*clock), None);
+            cluster.record_reading(node, *clock, None);
         }
         cluster.advance(CORRECTION_INTERVAL);
         cluster.advance(SECOND);
@@ -95,11 +95,11 @@ fn log_time_one_wrong_clock_is_unaffected() {
 #[test]
 fn log_time_before_majority_reports_is_unknown() {
     let mut cluster = Cluster::new(5, TEN_YEARS);
-    cluster.record_reading(2, Some(0), None);
+    cluster.record_reading(2, 0, None);
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), None);
     // Clocks are missing, and two clocks may be wrong, so the earliest clock counts.
-    cluster.record_reading(3, Some(TEN_YEARS), None);
+    cluster.record_reading(3, TEN_YEARS, None);
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), Some(0));
 }
@@ -108,7 +108,7 @@ fn log_time_before_majority_reports_is_unknown() {
 fn report_before_settling_resets_log_time() {
     let mut cluster = Cluster::new(3, 0);
     for (node, clock, log_offset) in [(2, -HOUR, -HOUR), (3, 0, 0)] {
-        cluster.record_reading(node, Some(clock), None);
+        cluster.record_reading(node, clock, None);
         cluster.advance(CORRECTION_INTERVAL);
         assert_eq!(cluster.log_offset(), Some(log_offset));
         assert_eq!(
@@ -126,14 +126,14 @@ fn report_before_settling_resets_log_time() {
 #[test]
 fn correction_before_settling_needs_report_or_interval() {
     let mut cluster = Cluster::new(3, 0);
-    cluster.record_reading(2, Some(HOUR), None);
+    cluster.record_reading(2, HOUR, None);
     cluster.advance(CORRECTION_INTERVAL);
     cluster.own_offset = -HOUR;
     cluster.advance(CORRECTION_INTERVAL / 4);
     assert_eq!(cluster.log_offset(), Some(0));
     cluster.advance(CORRECTION_INTERVAL);
     assert_eq!(cluster.log_offset(), Some(-HOUR));
-    cluster.record_reading(3, Some(0), None);
+    cluster.record_reading(3, 0, None);
     cluster.advance(Duration::ZERO);
     assert_eq!(cluster.log_offset(), Some(0));
 }
@@ -149,7 +149,7 @@ fn slow_round_trip_causes_no_skew() {
             let asked = cluster.now;
             cluster.now = asked + responded_after;
             let reading = ClockReading {
-                wall: Some(cluster.wall(0)),
+                wall: cluster.wall(0),
                 log: Some(cluster.wall(0)),
             };
             cluster.now = asked + LONG;
@@ -176,25 +176,6 @@ fn slow_round_trip_causes_no_skew() {
 }
 
 #[test]
-fn voters_without_clock_reports_are_not_awaited() {
-    let mut cluster = Cluster::new(3, 7);
-    [2, 3]
-        .into_iter()
-        .for_each(|node| cluster.record_reading(node, None, None));
-    cluster.advance(SECOND);
-    assert_eq!(cluster.log_offset(), Some(7));
-    let reading = cluster.timekeeper.reading(cluster.now, cluster.wall(7));
-    assert_eq!(
-        reading,
-        ClockReading {
-            wall: Some(cluster.wall(7)),
-            log: None
-        },
-        "log time is based on a single clock"
-    );
-}
-
-#[test]
 fn log_time_after_clock_jump_slews_by_10_percent() {
     for jump in [HOUR, -HOUR] {
         let mut cluster = Cluster::settled(&[0, 0, 0]);
@@ -203,7 +184,7 @@ fn log_time_after_clock_jump_slews_by_10_percent() {
             let log = cluster.log_offset();
             [2, 3]
                 .into_iter()
-                .for_each(|node| cluster.record_reading(node, Some(jump), log));
+                .for_each(|node| cluster.record_reading(node, jump, log));
             cluster.advance(100 * SECOND);
         };
         advance(&mut cluster);
@@ -224,7 +205,7 @@ fn restarted_node_adopts_log_time_of_peers() {
     cluster.timekeeper.observe(cluster.now, month);
     [2, 3]
         .into_iter()
-        .for_each(|node| cluster.record_reading(node, Some(0), None));
+        .for_each(|node| cluster.record_reading(node, 0, None));
     cluster.advance(SECOND);
     assert_eq!(
         cluster.log_offset(),
@@ -233,7 +214,7 @@ fn restarted_node_adopts_log_time_of_peers() {
     );
     // The wall clocks of a majority became wrong while other members kept running.
     let mut cluster = Cluster::new(3, HOUR);
-    cluster.record_reading(2, Some(HOUR), Some(20));
+    cluster.record_reading(2, HOUR, Some(20));
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), Some(20));
 }
@@ -250,12 +231,12 @@ fn unset_clock_is_ignored_and_late_set_clock_steps_time() {
         "an unset clock is the last resort"
     );
     cluster.own_offset = 0;
-    cluster.record_reading(2, Some(4), None);
+    cluster.record_reading(2, 4, None);
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), Some(0));
 }
 
-/// A leader of release 0.1.0 had a wrong clock.
+/// A log may hold the time of a single wrong clock.
 #[test]
 fn log_time_far_ahead_in_log_continues_from_there() {
     let mut cluster = Cluster::settled(&[0, 0, 0]);
@@ -280,7 +261,7 @@ fn suspended_member_adopts_log_time_of_majority() {
     let mut cluster = Cluster::settled(&[0, 0, 0]);
     [2, 3]
         .into_iter()
-        .for_each(|node| cluster.record_reading(node, Some(HOUR), Some(HOUR)));
+        .for_each(|node| cluster.record_reading(node, HOUR, Some(HOUR)));
     cluster.own_offset = HOUR;
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), Some(HOUR));
@@ -312,7 +293,7 @@ fn own_skew_min_after_late_first_reports_excludes_the_pause() {
         let mut cluster = Cluster::new(3, own_offset);
         let asked = cluster.now;
         let reading = ClockReading {
-            wall: Some(cluster.wall(0)),
+            wall: cluster.wall(0),
             log: None,
         };
         // The peers respond at once, and node 1 is paused before it receives the responses.
@@ -335,7 +316,7 @@ proptest::proptest! {
     ) {
         let mut cluster = Cluster::settled(&begin);
         for (node, clock, wait) in jumps {
-            if node == 1 { cluster.own_offset = clock } else { cluster.record_reading(node, Some(clock), None) }
+            if node == 1 { cluster.own_offset = clock } else { cluster.record_reading(node, clock, None) }
             let before = cluster.timekeeper.time(cluster.now).unwrap();
             let began = cluster.now;
             cluster.advance(Duration::from_millis(wait));

@@ -4,9 +4,7 @@
 //! The log lists the members' addresses, but a new node has no log yet. If it was given only a
 //! single member, it cannot dial the others, and rejects their connections. So it queries the
 //! members that it reaches. A member that has reached no leader for a while does the same, because
-//! members may have been added or moved while it was offline. Release 0.1.0 cannot decode the
-//! query. So each peer is first asked for its version. An old peer drops that request, and is not
-//! queried further.
+//! members may have been added or moved while it was offline.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +14,6 @@ use crate::message::admin_request::without_stores;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::transport_peers::TransportPeers;
-use crate::replica::members::versions::Versions;
 use crate::replica::outputs::Action;
 
 /// The known peer addresses, and the timers for requesting more.
@@ -53,7 +50,7 @@ impl AddressDiscovery {
     }
 
     /// Allows a query at once, because a peer became reachable.
-    pub(crate) const fn query_now(&mut self, now: Time) {
+    const fn query_now(&mut self, now: Time) {
         self.query_at = now;
         self.have_connections_changed = true;
     }
@@ -150,7 +147,7 @@ impl AddressDiscovery {
     }
 
     /// Requests the members' addresses from the connected peers, if this node may lack some.
-    pub(crate) fn discover(&mut self, members: &Membership, versions: &Versions, cx: &mut Context) {
+    pub(crate) fn discover(&mut self, members: &Membership, cx: &mut Context) {
         let me = cx.identity.node;
         let timeout = cx.config.election_timeout_max;
         self.deadline = Time::MAX;
@@ -174,7 +171,7 @@ impl AddressDiscovery {
             self.query_at = cx.now + timeout;
             self.deadline = self.query_at;
             for peer in &self.reachable {
-                versions.ask_for_members(*peer, cx);
+                cx.send(*peer, PeerMessage::MembersWanted);
             }
         }
     }
@@ -221,7 +218,8 @@ impl TransportPeers {
                     .push(Action::SetAddress(node, Some(address.to_owned())));
             } else if node != from && self.discovery.may_have_moved(members, node, address) {
                 // A node gives no hint about itself, because it may run on a copy of the disk.
-                cx.address_hints.insert(node, address.to_owned());
+                cx.actions
+                    .push(Action::SuggestAddress(node, address.to_owned()));
             }
         }
     }

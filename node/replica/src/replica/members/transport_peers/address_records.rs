@@ -5,7 +5,7 @@
 //! same holds for every member. An address in the log reaches all members, even those that are
 //! started without addresses. So the leader records an address if the member reports that address
 //! itself, and is currently connected there. The leader's own address must be confirmed by another
-//! member. Nothing is recorded while a voter runs release 0.1.0.
+//! member.
 //!
 //! An address that an operator announces takes precedence over a member's current address. A move
 //! may be announced first, and the member may restart several times before it moves. Until then the
@@ -22,6 +22,7 @@ use consensus_api::internal::Backoff;
 use consensus_api::{Generation, Membership, NodeId, Time};
 
 use crate::message::admin_request::{AdminOutcome, check_addresses};
+use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;
 use crate::replica::members::Members;
 use crate::replica::members::transport_peers::TransportPeers;
@@ -33,11 +34,6 @@ pub(crate) struct AddressRecords {
     pub(crate) own: Option<String>,
     /// The report of each member since it last became reachable.
     reports: BTreeMap<NodeId, AddressReport>,
-    /// For each member, the time since which a version request has had no response. Release 0.1.0
-    /// never responds.
-    no_response_since: BTreeMap<NodeId, Time>,
-    /// Addresses that an operator has announced while the log cannot record moves.
-    announced: BTreeMap<NodeId, String>,
     /// The generation that this node leads or coordinates, if any.
     generation: Option<Generation>,
     /// Whether an entry with addresses is in flight.
@@ -66,8 +62,6 @@ impl AddressRecords {
         Self {
             own: None,
             reports: BTreeMap::new(),
-            no_response_since: BTreeMap::new(),
-            announced: BTreeMap::new(),
             generation: None,
             is_writing: false,
             has_deferred_transfer: false,
@@ -97,11 +91,6 @@ impl AddressRecords {
     /// reconnects.
     pub(crate) fn peer_unreachable(&mut self, peer: NodeId) {
         self.reports.remove(&peer);
-    }
-
-    /// Records that `peer` has responded to a version request.
-    pub(crate) fn version_received(&mut self, peer: NodeId) {
-        self.no_response_since.remove(&peer);
     }
 
     /// Schedules an immediate query, if this node is the leader.
@@ -216,16 +205,14 @@ impl<O> Members<O> {
         let me = cx.identity.node;
         let timeout = cx.config.election_timeout_max;
         let discovery = &self.peers.discovery;
-        let versions = &self.versions;
         let records = &mut self.peers.records;
         let is_own_unconfirmed = records.own.is_some()
             && (effective.address(me) != records.own.as_deref()
                 || effective.moves_from(me).is_some());
         let needs_query = |peer: &NodeId| {
-            !versions.has_sent_version(*peer)
-                || !records.reports.contains_key(peer)
-                    && (is_own_unconfirmed
-                        || effective.address(*peer) != discovery.connected_address(*peer))
+            !records.reports.contains_key(peer)
+                && (is_own_unconfirmed
+                    || effective.address(*peer) != discovery.connected_address(*peer))
         };
         let to_query: Vec<NodeId> = discovery
             .connected_peers()
@@ -240,9 +227,7 @@ impl<O> Members<O> {
             records.wait = Backoff::new(timeout, timeout * 32).after(records.wait);
             records.query_at = cx.now + records.wait;
             for peer in &to_query {
-                if !versions.ask_for_members(*peer, cx) {
-                    records.no_response_since.entry(*peer).or_insert(cx.now);
-                }
+                cx.send(*peer, PeerMessage::MembersWanted);
             }
         }
         records.deadline = records.query_at;
@@ -272,16 +257,8 @@ impl<O> Members<O> {
         }
         let is_self_reported =
             node == me || records.reports.get(&node)?.own.as_deref() == Some(actual);
-        let is_announced = records
-            .announced
-            .get(&node)
-            .is_some_and(|to| effective.address(node) == Some(to.as_str()));
-        let is_still_there =
-            is_announced || former.is_some_and(|former| former.is_empty() || former == actual);
-        let has_sent_version =
-            |voter: &NodeId| *voter == me || self.versions.has_sent_version(*voter);
-        (is_self_reported && !is_still_there && effective.voters().iter().all(has_sent_version))
-            .then_some(actual)
+        let is_still_there = former.is_some_and(|former| former.is_empty() || former == actual);
+        (is_self_reported && !is_still_there).then_some(actual)
     }
 }
 
@@ -289,26 +266,12 @@ impl TransportPeers {
     /// Returns the membership `target` that an operator requests, with the former address of each
     /// member that is about to move.
     pub(crate) fn with_moves(
-        &mut self,
+        &self,
         mut target: Membership,
         before: &Membership,
         cx: &Context,
     ) -> Membership {
         if !self.discovery.has_addresses() {
-            return target;
-        }
-        let records = &mut self.records;
-        let timeout = cx.config.election_timeout_max;
-        let runs_old_release =
-            |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + timeout <= cx.now;
-        // Members of release 0.1.0 would dial the new address in vain until the member has moved.
-        if records.no_response_since.iter().any(runs_old_release) {
-            let new = target
-                .members()
-                .filter(|node| target.address(*node) != before.address(*node));
-            records
-                .announced
-                .extend(new.filter_map(|node| Some((node, target.address(node)?.to_owned()))));
             return target;
         }
         let remaining: Vec<NodeId> = target

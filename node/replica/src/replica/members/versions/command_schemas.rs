@@ -11,7 +11,7 @@
 //!   both know.
 //! * If the common parts differ, the larger side continues. If both sides are equal in size,
 //!   neither continues, because the commands of either side would break the quorum.
-//! * An unknown schema counts as able to decode everything. This covers release 0.1.0, and types
+//! * An unknown schema counts as able to decode everything. This covers types
 //!   whose schema cannot be determined.
 //!
 //! Members send a digest first, and the full schema only if the digests differ. Commands wait until

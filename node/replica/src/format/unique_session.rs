@@ -3,8 +3,7 @@
 //! A *session* numbers a client's commands, so that a retry is not applied again.
 
 /// The payload of a [`SessionOp::Open`](consensus_api::SessionOp::Open) that requests a session ID
-/// which is unique across clusters. Versions before 0.1.2 ignore it.
-#[doc(hidden)]
+/// which is unique across clusters.
 pub const UNIQUE_SESSION: &[u8] = &[1];
 
 /// The kind of ID that a client requests for a new session.

@@ -1,8 +1,8 @@
-//! [`Subject`]: four peer messages, each as a store verdict for a reserved store ID.
+//! [`Subject`]: the longer tag of the peer messages of kind 11.
 //!
-//! A verdict consists of the store that it is for, its kind (one byte), and 16 bytes. A member
-//! drops a verdict for another store than its own, so an older member drops these messages. Real
-//! store IDs are random, and do not collide with the reserved IDs.
+//! A store verdict begins with the ID of the store that it is for. The other messages of this kind
+//! have 16 ASCII characters in that place, and then the byte 2. Store IDs are random, and do not
+//! collide with these tags.
 //!
 //! A *store* is a node's disk, identified by a random ID. A *verdict* says which store the sender
 //! has recorded for the receiver.
@@ -15,9 +15,8 @@ const VERSION: StoreId = StoreId(u128::from_le_bytes(*b"version of node:"));
 const STATE_CHECKSUM: StoreId = StoreId(u128::from_le_bytes(*b"state of founder"));
 const DURABLE_STATES: StoreId = StoreId(u128::from_le_bytes(*b"states of store:"));
 
-/// The kind of verdict that follows a reserved ID. Only after this kind may the 16 bytes have any
-/// value.
-const VERDICT_KIND: u8 = 2;
+/// The last byte of each tag.
+const TAG_END: u8 = 2;
 
 /// The start of a peer message of kind 11, which says what the message is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +27,7 @@ pub(crate) enum Subject {
     Hello,
     /// The sender's version follows, in 16 bytes.
     Version,
-    /// The checksum of the sender's initial state follows, in 16 bytes.
+    /// Sixteen bytes without meaning follow.
     StateChecksum,
     /// The attachment holds durable states. The ID of their store follows.
     DurableStates,
@@ -44,7 +43,7 @@ impl Wire for Subject {
             Self::DurableStates => DURABLE_STATES,
         };
         reserved.put(out);
-        VERDICT_KIND.put(out);
+        TAG_END.put(out);
     }
 
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
@@ -55,7 +54,7 @@ impl Wire for Subject {
             DURABLE_STATES => Self::DurableStates,
             store => return Ok(Self::Store(store)),
         };
-        if u8::take(from)? != VERDICT_KIND {
+        if u8::take(from)? != TAG_END {
             return Err(MessageError("an unknown message for a reserved store"));
         }
         Ok(subject)

@@ -1,8 +1,7 @@
 //! [`Agreement`]: the entry that agrees on a cluster version, as a session request of a reserved
 //! kind.
 //!
-//! A member of release 0.1.0 gets that entry only if it is added or restarted after the agreement.
-//! It cannot decode the request, and stops with an error. The body of the `Sessions` entry is:
+//! The body of the `Sessions` entry is:
 //!
 //! ```text
 //!  u32       length of the rest
@@ -127,8 +126,7 @@ mod tests {
     fn agreement_is_no_session_request() {
         let agreement = entry(version(1, 7).agreement(ID));
         let mut command = agreement.commands().next().unwrap().unwrap();
-        let error =
-            SessionOp::decode(&mut command).expect_err("release 0.1.0 cannot decode an agreement");
+        let error = SessionOp::decode(&mut command).expect_err("the kind is reserved");
         assert!(error.0.contains("unknown kind"), "{error}");
     }
 

@@ -33,8 +33,6 @@ pub struct SnapshotHeader {
     /// The encoded state of timers and labels, and the skipped commands. Written only together with
     /// an origin.
     pub(crate) extension: Bytes,
-    /// Whether the sessions follow. True for every snapshot that this release writes.
-    pub(crate) has_sessions: bool,
     /// Whether the state machine's data refers to a database, which only a state on disk can
     /// restore.
     pub(crate) is_on_disk: bool,
@@ -45,10 +43,8 @@ pub struct SnapshotHeader {
 const ON_DISK: u64 = 4;
 /// The format with an agreed version and with sessions.
 const WITH_AGREEMENT: u64 = 3;
-/// The format with sessions and without an agreed version. Release 0.1.0 can read it.
+/// The format with sessions and without an agreed version. Its fixture is `60d44a7`.
 const WITH_SESSIONS: u64 = 2;
-/// The format with neither sessions nor an agreed version. It is only read.
-const WITHOUT_SESSIONS: u64 = 1;
 
 /// Size in bytes of the format and the log time, with which every header begins.
 const FIXED_BYTES: usize = 16;
@@ -60,7 +56,6 @@ impl SnapshotHeader {
             version,
             origin: None,
             extension: Bytes::new(),
-            has_sessions: true,
             is_on_disk: false,
         }
     }
@@ -116,10 +111,6 @@ impl SnapshotHeader {
             .read_agreement(from),
             WITH_AGREEMENT => header.read_agreement(from),
             WITH_SESSIONS => Ok(header),
-            WITHOUT_SESSIONS => Ok(Self {
-                has_sessions: false,
-                ..header
-            }),
             _ => Err(Failure(
                 "the snapshot was written by a newer version".to_owned(),
             )),

@@ -5,7 +5,7 @@
 
 /// Bit that is set for every change of the membership or of the leader, and for no command.
 const ADMIN: u64 = 1 << 63;
-/// Bit that is set for a change without a quorum check. A leader of an older release ignores it.
+/// Bit that is set for a change without a quorum check.
 const FORCED: u64 = 1 << 62;
 
 /// The meaning of the sequence number of a membership change or a leadership transfer.

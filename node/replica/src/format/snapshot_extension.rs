@@ -1,0 +1,39 @@
+//! [`Extension`]: the end of a snapshot's header. A writer stored only the parts that it knew, so
+//! any suffix of them may be missing.
+
+use consensus_api::{ChangePosition, Failure, Index, Wire};
+
+use crate::applier::command_gap::get_commands_end;
+use crate::applier::control::ControlState;
+use crate::applier::late_entries::LateEntries;
+use crate::applier::skipped::Skipped;
+use crate::format::snapshot_header::SnapshotHeader;
+
+/// The decoded extension of a [`SnapshotHeader`].
+pub(crate) struct Extension {
+    pub(crate) control: ControlState,
+    pub(crate) skipped: Skipped,
+    pub(crate) commands_end: ChangePosition,
+    pub(crate) late: LateEntries,
+}
+
+impl Extension {
+    /// Decodes the extension of the snapshot of entry `index`.
+    pub(crate) fn decode(header: &SnapshotHeader, index: Index) -> Result<Self, Failure> {
+        let mut control = ControlState::default();
+        let mut skipped = Skipped::after(index);
+        let mut from = header.extension.clone();
+        if !from.is_empty() {
+            let cut_short = || Failure("the header of the snapshot is cut short".to_owned());
+            control = ControlState::take(&mut from).map_err(|_| cut_short())?;
+            skipped = Skipped::default();
+            skipped.extend_from(&mut from).map_err(|_| cut_short())?;
+        }
+        Ok(Self {
+            control,
+            skipped,
+            commands_end: get_commands_end(&mut from, index),
+            late: LateEntries::decode(&mut from, index, header.time),
+        })
+    }
+}
