@@ -21,8 +21,8 @@
 //!
 //! # Stability
 //!
-//! The documented items are stable. The module `internal` and the hidden methods serve
-//! `quorate-node`, and may change in any release.
+//! This crate is internal: all of its items serve `quorate-node` and the simulator, and may change
+//! in any release. Only the types that `quorate` re-exports are stable.
 
 mod applier;
 mod cluster_version;
@@ -44,7 +44,7 @@ mod replica;
 mod reply;
 mod status;
 
-// The stable interface, which `quorate-node` exports.
+// The items that `quorate-node` exports.
 pub use applier::{Applier, PointInTime};
 pub use cluster_version::{ClusterVersion, Upgrade};
 pub use config::{ApplyOn, LeaderPlacement, NodeConfig, SnapshotSource};

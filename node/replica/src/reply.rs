@@ -65,7 +65,6 @@ impl AnyReply<'_> {
 
 impl BoxedReply {
     /// Passes the reply to `receive`.
-    #[doc(hidden)]
     pub fn lend<T>(self, receive: impl FnOnce(AnyReply<'_>) -> T) -> T {
         match self {
             Self::Answer(mut response) => receive(Reply::Answer(&mut *response)),

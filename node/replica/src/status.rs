@@ -114,7 +114,6 @@ impl fmt::Display for StoreRefusal {
 
 impl Status {
     /// Returns whether this node is a voter or a learner of a leaderless engine.
-    #[doc(hidden)]
     pub fn is_leaderless(&self) -> bool {
         self.role == Role::Peer || (self.role == Role::Learner && self.leader == Some(self.node))
     }

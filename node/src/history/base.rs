@@ -69,7 +69,6 @@ impl Base {
     ///
     /// # Errors
     /// [`HistoryError::Backup`] if the base is a backup whose commands have another schema.
-    #[doc(hidden)]
     pub fn check_service(&self, service: &ServiceSignature) -> Result<(), HistoryError> {
         match &self.service {
             Some(writer) => Ok(service.check_reads(writer)?),
@@ -83,7 +82,6 @@ impl Base {
     ///
     /// # Errors
     /// [`HistoryError`] if the snapshot is damaged, or if the state machine cannot restore it.
-    #[doc(hidden)]
     pub fn restore_into(self, applier: &mut AnyApplier) -> Result<(), HistoryError> {
         let mut summary = LogSummary::default();
         summary.hard_state = Some(self.hard_state);

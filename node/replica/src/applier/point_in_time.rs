@@ -29,7 +29,6 @@ pub struct PointInTime<T> {
 
 impl<T> PointInTime<T> {
     /// Makes [`write_to`](Self::write_to) verify the snapshot at any size.
-    #[doc(hidden)]
     #[must_use]
     pub fn verify_any_size(self) -> Self {
         Self {
@@ -42,7 +41,6 @@ impl<T> PointInTime<T> {
     }
 
     /// Returns the mark, and the header and the sessions as they precede the state machine's data.
-    #[doc(hidden)]
     pub fn into_prefix(self) -> io::Result<(SnapshotMark, Vec<u8>)> {
         let mut prefix = Vec::new();
         self.write_prefix(&mut prefix).map(|()| (self.mark, prefix))

@@ -121,7 +121,6 @@ impl<S: StateMachine> Applier<S> {
     }
 }
 
-#[doc(hidden)]
 impl<S: StateMachine> Applier<S> {
     /// Returns an applier like [`new`](Self::new). For a state on disk, the applier continues after
     /// the last entry in the database.

@@ -23,7 +23,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the highest index that is both committed and durable on this node.
-    #[doc(hidden)]
     pub fn durable_commit(&self) -> Index {
         self.log.durable_commit()
     }
@@ -34,7 +33,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether the log's backlog is so large that the driver should stop receiving frames.
-    #[doc(hidden)]
     pub fn is_log_behind(&self) -> bool {
         self.log.writes.is_behind()
     }
@@ -56,13 +54,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the time that the last call passed.
-    #[doc(hidden)]
     pub const fn now(&self) -> Time {
         self.cx.now
     }
 
     /// Returns the node's options.
-    #[doc(hidden)]
     pub fn config(&self) -> &NodeConfig {
         &self.cx.config
     }
@@ -84,7 +80,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the highest index of a snapshot that this node does not need. After a restart, a
     /// state on disk may be ahead of the log, which then still needs a snapshot.
-    #[doc(hidden)]
     pub fn obsolete_snapshot_index(&self) -> Index {
         self.applied_index().min(self.log.commit)
     }
@@ -146,7 +141,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     ///
     /// The engine gets no message from a store that is refused or was rolled back, and so keeps a
     /// match index that the peer no longer has. Such a peer has the match index zero here.
-    #[doc(hidden)]
     pub fn progress(&self, peers: &mut Vec<PeerProgress>) {
         self.engine.progress(peers);
         for progress in peers {
@@ -168,7 +162,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns a counter that increases whenever [`upgrade`](Self::upgrade) changes.
-    #[doc(hidden)]
     pub fn upgrade_changes(&self) -> u64 {
         self.members.upgrade_changes()
     }

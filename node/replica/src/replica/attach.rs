@@ -27,7 +27,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Connects this replica with an applier like [`attach`](Self::attach).
-    #[doc(hidden)]
     pub fn attach_erased(
         &mut self,
         applier: &mut AnyApplier,

@@ -89,7 +89,6 @@ pub(crate) fn too_large_for_leader(leader: NodeId, bytes: u64, bytes_max: u64) -
     Error::Refused { reason }
 }
 
-#[doc(hidden)]
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sets the size in bytes of the largest frame that the transport sends.
     pub const fn set_send_bytes_max(&mut self, bytes_max: usize) {

@@ -48,7 +48,6 @@ pub(crate) struct HealthChecks {
     outbox: Option<OutboxWatch>,
 }
 
-#[doc(hidden)]
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Makes this replica respond to health queries. The driver must then call
     /// [`advance_health`](Self::advance_health).

@@ -166,7 +166,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Queues a session request, or a command with an idempotency key, for proposal.
-    #[doc(hidden)]
     pub fn propose_with_header(
         &mut self,
         now: Time,
@@ -181,7 +180,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Queues a command of quorate's own work, with its session operation if it has one. Such
     /// commands take turns with the commands of clients, instead of waiting behind them.
-    #[doc(hidden)]
     pub fn propose_internal(
         &mut self,
         now: Time,
@@ -415,7 +413,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the outputs with the failures and the actions collected, but not the frames.
-    #[doc(hidden)]
     pub fn failures_and_actions(&mut self) -> &mut Outputs<P, R> {
         move_all(&mut self.cx.actions, &mut self.out.actions);
         move_all(&mut self.requests.proposals.failed, &mut self.out.failed);
@@ -425,14 +422,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the outputs without collecting anything. The next write, the apply work and the
     /// reads are always complete in them.
-    #[doc(hidden)]
     pub const fn direct_outputs(&mut self) -> &mut Outputs<P, R> {
         &mut self.out
     }
 
     /// Returns the frames to send. Use either this method or [`outputs`](Self::outputs) to get
     /// frames.
-    #[doc(hidden)]
     #[inline]
     pub fn frames(&mut self) -> &mut Vec<OutgoingFrame> {
         debug_assert!(
@@ -443,7 +438,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether any failures or actions are pending.
-    #[doc(hidden)]
     #[inline]
     pub fn has_failures_or_actions(&self) -> bool {
         let Self {

@@ -83,10 +83,8 @@ pub struct OutgoingFrame {
     /// The frame.
     pub frame: Frame,
     /// The sequence number of the proposal that the frame forwards, if any.
-    #[doc(hidden)]
     pub forwards: Option<u64>,
     /// Whether to pass the frame to [`send_large`](consensus_api::Transport::send_large).
-    #[doc(hidden)]
     pub uses_large_path: bool,
 }
 
@@ -120,7 +118,6 @@ pub struct Tickets<P> {
 
 impl<P> Tickets<P> {
     /// Returns the tickets of an entry whose first `timed_out` commands have none.
-    #[doc(hidden)]
     pub fn new(timed_out: u32, tickets: Vec<P>) -> Self {
         Self {
             timed_out,
@@ -130,7 +127,6 @@ impl<P> Tickets<P> {
 
     /// Takes the next ticket if `is_expired` selects it. `commands` returns the number of responses
     /// that a ticket still expects.
-    #[doc(hidden)]
     pub fn take_expired(
         &mut self,
         is_expired: impl Fn(&P) -> bool,
@@ -146,13 +142,11 @@ impl<P> Tickets<P> {
     }
 
     /// Returns the remaining tickets. Empty for an entry that another node proposed.
-    #[doc(hidden)]
     pub fn as_mut_slice(&mut self) -> &mut [P] {
         self.tickets.as_mut_slice()
     }
 
     /// Returns true if no ticket remains.
-    #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.tickets.as_slice().is_empty()
     }
@@ -182,7 +176,6 @@ pub struct Load {
     pub bytes_max: usize,
     /// Number of log truncations so far. The result is discarded if another truncation happens
     /// during the read.
-    #[doc(hidden)]
     pub epoch: u64,
 }
 

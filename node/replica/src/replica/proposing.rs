@@ -74,7 +74,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Sets the functions that learn of each change of a request's [`Stage`].
-    #[doc(hidden)]
     pub fn observe_stages(&mut self, proposals: StageObserver<P>, reads: StageObserver<R>) {
         self.requests.proposals.observer = proposals;
         self.requests.reads.observer = reads;

@@ -25,7 +25,6 @@ pub enum Activity {
     Quiescent,
 }
 
-#[doc(hidden)]
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the level of background work.
     pub const fn activity(&self) -> Activity {

@@ -243,14 +243,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether the node has stopped because its disk was rolled back.
-    #[doc(hidden)]
     pub const fn is_rolled_back(&self) -> bool {
         self.rollback.witness.is_some()
     }
 
     /// Sends the history to the peer that has proved the rollback, so that the peer can report the
     /// rollback while this node is down.
-    #[doc(hidden)]
     pub fn announce_rollback(&mut self) {
         if let Some(peer) = self.rollback.witness {
             self.send_history(peer);

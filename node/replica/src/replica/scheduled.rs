@@ -52,7 +52,6 @@ impl Default for Scheduled {
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sets the state machine's earliest timer. Call it before you report the applied index of that
     /// state.
-    #[doc(hidden)]
     pub fn set_timer(&mut self, timer: Option<PendingTimer>) {
         self.watch_timer(timer.as_ref());
         let scheduled = self.scheduled.get_or_insert_default();
@@ -92,7 +91,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the time by which the earliest timer is overdue.
-    #[doc(hidden)]
     pub fn timer_overdue(&self, now: Time) -> Duration {
         self.scheduled
             .as_deref()
@@ -105,7 +103,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Sets the announcement of its labels that this node has to propose. `None` withdraws it.
-    #[doc(hidden)]
     pub fn set_announcement(&mut self, announcement: Option<Announcement>) {
         let scheduled = self.scheduled.get_or_insert_default();
         scheduled.announce_at = if announcement.is_some() {
@@ -121,7 +118,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether an announcement waits to be proposed.
-    #[doc(hidden)]
     pub fn is_announcing(&self) -> bool {
         self.requests
             .proposals

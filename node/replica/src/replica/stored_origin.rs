@@ -120,7 +120,6 @@ fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, MessageError>
 
 /// Returns a log summary as the engine sees it, without the cluster ID in the hard state. Returns
 /// `None` if the hard state is truncated. For simulators.
-#[doc(hidden)]
 pub fn outline_of_engine(summary: &LogSummary) -> Option<LogSummary> {
     let mut summary = summary.clone();
     take_origin(&mut summary).ok()?;

@@ -120,7 +120,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns the applied entries from `first` on, for a change stream. Cached entries are
     /// returned up to about `bytes_max` bytes.
-    #[doc(hidden)]
     pub fn applied_entries(&self, first: Index, bytes_max: usize) -> AppliedEntries {
         if first <= self.log.compacted {
             return AppliedEntries::Compacted(self.log.compacted);
@@ -145,13 +144,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the last compacted index.
-    #[doc(hidden)]
     pub const fn compacted_index(&self) -> Index {
         self.log.compacted
     }
 
     /// Returns whether the stagger made the last snapshot begin before the end of its interval.
-    #[doc(hidden)]
     pub const fn is_snapshot_early(&self) -> bool {
         self.apply.is_snapshot_early
     }
@@ -249,7 +246,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Requests a snapshot and a compaction, because a host's shared log needs the space.
     /// `keep_bytes` does not apply to that compaction.
-    #[doc(hidden)]
     pub fn request_compaction(&mut self) {
         let apply = &mut self.apply;
         let is_retained =

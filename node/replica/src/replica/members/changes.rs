@@ -42,7 +42,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Replaces the options and the command schema with equal values that the groups of a host
     /// share, to save memory.
-    #[doc(hidden)]
     pub fn share_config(&mut self, config: Arc<NodeConfig>, schema: Arc<PayloadSchema>) {
         self.apply.queue.share_config(config.clone());
         self.cx.config = config;

@@ -27,7 +27,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Makes the ID of the cluster that this node bootstraps begin with `lineage`. Call it before
     /// [`attach`](Self::attach).
-    #[doc(hidden)]
     pub fn continue_lineage(&mut self, lineage: Option<Lineage>) {
         if let Some(bootstrap) = &mut self.members.bootstrap {
             bootstrap.lineage = lineage;
@@ -51,7 +50,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the cell that holds the cluster's origin once it is known.
-    #[doc(hidden)]
     pub fn shared_origin(&self) -> SharedOrigin {
         self.cx.origin.shared.clone()
     }
@@ -125,7 +123,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether the snapshot of the initial state is being written.
-    #[doc(hidden)]
     pub fn is_saving_initial_state(&self) -> bool {
         self.members
             .bootstrap

@@ -68,7 +68,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns the coordinator, or the leader if the engine needs no coordinator.
-    #[doc(hidden)]
     pub const fn coordinator(&self) -> Option<NodeId> {
         if Self::CHANGES_LEADERLESS {
             self.cx.contacts.coordinator

@@ -213,7 +213,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns a number that changes whenever [`leader_placement`](Self::leader_placement) changes.
-    #[doc(hidden)]
     pub fn placement_changes(&self) -> u64 {
         self.placement
             .as_ref()

@@ -51,7 +51,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged`
     /// cannot be used. Call it before [`attach`](Self::attach). The replica must have been created
     /// with the snapshot mark that its log records.
-    #[doc(hidden)]
     pub fn fetch_state(&mut self, damaged: Index) {
         let least = damaged.max(self.apply.snapshot).next();
         self.apply.queue.await_restore(least);
@@ -63,7 +62,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Adds the condition of a node that waits for its state.
-    #[doc(hidden)]
     pub fn check_state(&self, findings: &mut Findings) {
         let Some(fetch) = &self.transfers.fetch else {
             return;

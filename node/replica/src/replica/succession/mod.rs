@@ -153,7 +153,6 @@ impl Succession {
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns whether this member knows a reason why it would be a poor leader.
-    #[doc(hidden)]
     pub fn is_impaired(&self) -> bool {
         self.impairment().is_some()
     }

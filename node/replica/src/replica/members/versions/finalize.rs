@@ -33,7 +33,6 @@ impl Versions {
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes the agreement on version `machine` of the state machine, once. The caller must have
     /// checked that all members run that version.
-    #[doc(hidden)]
     pub fn finalize_upgrade(&mut self, now: Time, machine: u32) {
         let versions = &mut self.members.versions;
         if machine <= versions.agreed.machine || machine > versions.own.machine {
