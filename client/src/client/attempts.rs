@@ -1,8 +1,9 @@
 //! [`Attempts`]: runs the retry policy for a client request, on tokio's clock.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
+use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety, lock};
 use consensus_api::{Error, Time};
 use tokio::time::{Instant, sleep};
 
@@ -15,6 +16,11 @@ const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// The reason of the error for a command whose outcome is still unknown at its deadline.
 pub(crate) const NO_RESPONSE: &str = "no member responded before the client's deadline";
 
+/// The latest cause of a failure in a client's session, with its time. Commands wait for each other,
+/// so a command can time out without an attempt of its own.
+#[derive(Default)]
+pub(crate) struct SessionFailure(Mutex<Option<(Instant, Error)>>);
+
 /// Retry state of a request: its deadline, its backoff, and the next member to try.
 pub(crate) struct Attempts {
     /// The start of the request, which is the time zero of `retry`.
@@ -22,6 +28,8 @@ pub(crate) struct Attempts {
     retry: Retry<Error>,
     /// Number of further rejections after which the request fails.
     rejections_left: usize,
+    /// `None` for a read, which waits for no other request.
+    session_failure: Option<Arc<SessionFailure>>,
 }
 
 impl Attempts {
@@ -35,7 +43,14 @@ impl Attempts {
             begun: Instant::now(),
             retry,
             rejections_left: members.max(1),
+            session_failure: None,
         }
+    }
+
+    /// Makes the request share the causes of its failures with the other requests of the session.
+    pub(crate) fn in_session(mut self, failure: Arc<SessionFailure>) -> Self {
+        self.session_failure = Some(failure);
+        self
     }
 
     /// Returns the position of the next member to try, modulo the number of members. The positions
@@ -87,7 +102,11 @@ impl Attempts {
             _ if self.rejections_left == 0 => FailureKind::Permanent,
             kind => kind,
         };
-        let delay = match self.retry.record(kind, error, self.now()) {
+        let recorded = self.retry.record(kind, error, self.now());
+        if kind != FailureKind::Permanent {
+            self.share_cause();
+        }
+        let delay = match recorded {
             Ok(delay) => delay,
             Err(error) if kind == FailureKind::Permanent => return Err(error),
             Err(_) => return Err(self.timeout_error()),
@@ -98,37 +117,62 @@ impl Attempts {
         Ok(())
     }
 
+    /// Passes the cause of this request's failures to the other requests of the session.
+    fn share_cause(&self) {
+        if let Some(shared) = &self.session_failure
+            && let Some(cause) = self.retry.failures.error()
+            && !cause.may_have_happened()
+        {
+            *lock(&shared.0) = Some((Instant::now(), cause));
+        }
+    }
+
+    /// Returns the most informative error of this request. Before its first failure, returns that of
+    /// a concurrent request of the session.
+    fn cause(&self) -> Option<Error> {
+        self.retry.failures.error().or_else(|| {
+            let (at, cause) = lock(&self.session_failure.as_ref()?.0).clone()?;
+            (at >= self.begun).then_some(cause)
+        })
+    }
+
     /// Returns the error for a request whose deadline has passed. It describes the whole request,
     /// and not a single attempt.
     pub(crate) fn timeout_error(&self) -> Error {
-        match self.retry.failures.error() {
+        let waited = self.elapsed();
+        match self.cause() {
             Some(Error::OutcomeUnknown { .. }) => Error::outcome_unknown(NO_RESPONSE),
-            Some(Error::NoLeader { removed, .. }) => Error::NoLeader {
-                waited: self.elapsed(),
-                removed,
-            },
-            Some(
-                error @ (Error::Stopped { .. }
-                | Error::Unreachable { .. }
-                | Error::HandshakeFailed { .. }
-                | Error::IndexNotReached { .. }),
-            ) => error,
+            Some(Error::NoLeader { removed, .. }) => Error::NoLeader { waited, removed },
+            Some(Error::Lagging { .. }) => Error::Lagging { waited },
+            None | Some(Error::SessionExpired { .. }) => self.no_leader(),
+            Some(cause) => cause,
+        }
+    }
+
+    /// Returns the error for an attempt without a reply, for requests that are safe to retry. The
+    /// deadline usually cuts off the last attempt, which must not hide what a running member has
+    /// reported before.
+    pub(crate) fn silence_error(&self) -> Error {
+        match self.cause() {
+            Some(cause) if is_of_running_member(&cause) => cause,
             _ => self.no_leader(),
         }
     }
 
-    /// Returns the error for an attempt without a reply, for requests that are safe to retry.
-    pub(crate) fn no_leader(&self) -> Error {
-        let waited = self.elapsed();
-        match self.retry.failures.error() {
-            // A member whose state machine is behind has a leader.
-            Some(Error::Lagging { .. }) => Error::Lagging { waited },
-            _ => Error::NoLeader {
-                waited,
-                removed: None,
-            },
+    fn no_leader(&self) -> Error {
+        Error::NoLeader {
+            waited: self.elapsed(),
+            removed: None,
         }
     }
+}
+
+/// Returns whether `error` says why a running member cannot serve a request now.
+fn is_of_running_member(error: &Error) -> bool {
+    matches!(
+        FailureKind::of(error),
+        FailureKind::Unavailable | FailureKind::Lagging
+    )
 }
 
 #[cfg(test)]

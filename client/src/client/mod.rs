@@ -1,6 +1,5 @@
 //! [`Client`]: exactly-once commands and reads, with retries on any member.
 
-mod abandoned;
 mod attempts;
 pub(crate) mod config;
 mod connection;
@@ -36,7 +35,7 @@ use node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
-use crate::client::attempts::{Attempts, NO_RESPONSE};
+use crate::client::attempts::{Attempts, NO_RESPONSE, SessionFailure};
 use crate::client::config::ClientConfig;
 use crate::client::credentials::ClientCredentials;
 use crate::client::endpoint::Endpoint;
@@ -90,13 +89,14 @@ struct Shared {
     /// The highest index at which a command of this client was applied.
     written: AtomicU64,
     session: Mutex<Option<Arc<Session>>>,
+    session_failure: Arc<SessionFailure>,
 }
 
 const SESSION_GONE: &str = "the session ended while the command was in flight";
 
 impl<S: Queryable> Client<S> {
     /// Creates a client that finds the members from any of `addresses` (`host:port`), and follows
-    /// them as they are added and replaced. All members must run version 0.1.2 or later.
+    /// them as they are added and replaced.
     ///
     /// The first request connects. From then on, a task checks the membership every 2 s, until the
     /// last clone is dropped. Requests go to the voters that respond at their [advertised
@@ -193,8 +193,9 @@ impl<S: Queryable> Client<S> {
     /// # Errors
     /// [`Error`] states whether the command may have been applied. [`Error::OutcomeUnknown`] means
     /// that no member reported the outcome within the [request
-    /// timeout](ClientConfig::request_timeout). [`Error::Unreachable`] states why no member was reached
-    /// ([`Error::is_unreachable`]).
+    /// timeout](ClientConfig::request_timeout). [`Error::Unreachable`] states why no member was
+    /// reached. Any other timeout returns the cause that a member has reported, such as
+    /// [`Error::Busy`] or [`Error::StorageFull`].
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
         let (index, response) = self.shared.execute_boxed(encode(command)?).await?;
         self.shared.written.fetch_max(index.0, Ordering::Relaxed);
@@ -279,11 +280,14 @@ impl Shared {
             reads: AtomicUsize::new(0),
             written: AtomicU64::new(0),
             session: Mutex::new(None),
+            session_failure: Arc::default(),
         }
     }
 
+    /// Starts a request in the session.
     fn attempts(&self) -> Attempts {
         self.attempts_from(self.members.preferred())
+            .in_session(self.session_failure.clone())
     }
 
     /// Starts a request at the position `first` of the current member list.
@@ -441,7 +445,8 @@ impl Shared {
             match result {
                 Ok(Reply::Session(index, response)) => return Ok((index, response)),
                 Ok(Reply::Query(_)) | Err(Error::OutcomeUnknown { .. }) => {
-                    self.prepare_retry(attempts.no_leader(), attempts).await?;
+                    self.prepare_retry(attempts.silence_error(), attempts)
+                        .await?;
                 }
                 Err(error) => self.prepare_retry(error, attempts).await?,
             }
@@ -464,7 +469,7 @@ impl Shared {
             match result {
                 Ok(Reply::Query(response)) => return Ok(response),
                 Ok(Reply::Session(..)) | Err(Error::OutcomeUnknown { .. }) => {
-                    self.prepare_retry(attempts.no_leader(), &mut attempts)
+                    self.prepare_retry(attempts.silence_error(), &mut attempts)
                         .await?;
                 }
                 Err(error) => self.prepare_retry(error, &mut attempts).await?,

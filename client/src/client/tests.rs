@@ -1,5 +1,6 @@
 //! Tests of `Client` against mock endpoints.
 
+mod causes;
 mod slow_members;
 
 use std::collections::BTreeSet;
