@@ -1,7 +1,7 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 #[cfg(feature = "client")]
-pub use client::EntryReader;
+pub use client::internal::*;
 pub use consensus_api::internal::{program_name, set_program_name};
 pub use node::internal::{
     CommandFinder, INTERNAL_COMMAND, LoggedCommand, ServiceSignature, approximate, byte_size,

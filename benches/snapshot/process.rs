@@ -23,6 +23,7 @@ use crate::state::State;
 use crate::store::Store;
 use benches::Failure;
 use benches::process::{memory, peers as peers_of, requests, respond};
+use tokio::net::TcpListener;
 
 /// Number of commands in flight while the state is filled.
 const FILL_IN_FLIGHT: usize = 16;
@@ -202,15 +203,12 @@ impl MemberServer {
             }
             ["listen"] => {
                 let access = ClientAccess::default().anonymous(Permission::Administer);
-                let listener = ClientListenerConfig::default().open_with_access(
-                    "127.0.0.1:0",
+                let listener = ClientListenerConfig::default().serve(
+                    TcpListener::bind("127.0.0.1:0").await?,
                     self.node.clone(),
                     access,
                 );
-                self.listener
-                    .insert(listener.await?)
-                    .local_addr()
-                    .to_string()
+                self.listener.insert(listener?).local_addr().to_string()
             }
             ["take-snapshot"] => {
                 // Without a new entry, the node would reuse its last snapshot.

@@ -47,15 +47,14 @@
 mod admin;
 mod archive;
 mod client;
-mod legacy;
+#[doc(hidden)]
+pub mod internal;
 mod panics;
 mod protocol;
 mod query;
 mod server;
 
 pub use admin::AdminClient;
-#[doc(hidden)]
-pub use archive::reader::EntryReader;
 pub use archive::{Archiver, ArchiverConfig, ArchiverError, ArchiverEvent};
 pub use client::Client;
 pub use client::config::ClientConfig;

@@ -1,6 +1,6 @@
 //! The admin client's side of an archiver's calls.
 
-use bytes::Bytes;
+use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use consensus_api::{ClusterId, Error};
 use futures::future::join_all;
 use node::internal::{ArchiveReport, ArchiveSource, ArchiveTail};
@@ -18,17 +18,22 @@ impl AdminClient {
     /// [`Archiver`](crate::Archiver) runs is monitored again at once. No file changes.
     ///
     /// # Errors
-    /// The error of the first member, if no member has accepted the request. [`Error::Refused`] if
+    /// The most informative error, if no member has accepted the request. [`Error::Refused`] if
     /// this client may not administer.
     pub async fn forget_archives(&self) -> Result<(), Error> {
         let calls = self.members.iter().map(async |(address, remote)| {
-            let call = send_recent_call(address, remote, &AdminCall::ForgetArchives);
+            let call = send_call(remote, &AdminCall::ForgetArchives);
             let hung = |_| Err(Error::unreachable(address, "it does not respond"));
             timeout(READ_TIMEOUT, call).await.unwrap_or_else(hung)
         });
-        let results = join_all(calls).await.into_iter();
-        let first_success = results.min_by_key(Result::is_err);
-        first_success.ok_or_else(no_member)?.map(drop)
+        let mut failures = Failures::new(RetrySafety::Idempotent);
+        for result in join_all(calls).await {
+            match result {
+                Ok(_) => return Ok(()),
+                Err(error) => failures.remember(FailureKind::of(&error), error),
+            }
+        }
+        Err(failures.error().unwrap_or_else(no_member))
     }
 
     /// Returns a client for each member, in the order of the configured addresses, and a new
@@ -67,7 +72,7 @@ impl MemberClient {
     /// Returns the member's entries after `tail`, or only its state. Has no timeout.
     pub(crate) async fn read_entries(&self, tail: Option<ArchiveTail>) -> Result<Supply, Error> {
         let call = AdminCall::ReadEntries { tail };
-        let response = send_recent_call(self.address(), self.remote(), &call).await?;
+        let response = send_call(self.remote(), &call).await?;
         Supply::decode(response).map_err(invalid)
     }
 
@@ -81,23 +86,4 @@ impl MemberClient {
         let supply = call_local(self.address(), self.remote(), &call, Supply::decode).await?;
         Ok(supply.source)
     }
-}
-
-/// Sends an idempotent call that older members do not know. Such a member closes the connection
-/// each time, although it serves other calls.
-async fn send_recent_call(
-    address: &str,
-    remote: &Remote,
-    call: &AdminCall,
-) -> Result<Bytes, Error> {
-    for _ in 0..2 {
-        match send_call(remote, call).await {
-            Err(Error::OutcomeUnknown { .. }) => {}
-            response => return response,
-        }
-        call_local(address, remote, &AdminCall::Status, Ok).await?;
-    }
-    Err(Error::Refused {
-        reason: "it closes the connection; a member before version 0.1.3 cannot be archived, so upgrade it".to_owned(),
-    })
 }

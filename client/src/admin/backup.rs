@@ -13,7 +13,7 @@ use futures::future::join;
 use node::BackupInfo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex};
 
-use crate::admin::streaming::{Frame, NUMBER, StreamingCall, TIMED_OUT, next};
+use crate::admin::streaming::{Frame, Interruption, NUMBER, StreamingCall, next};
 use crate::admin::{AdminClient, failure_kind, no_member};
 use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
@@ -80,7 +80,7 @@ impl AdminClient {
             Ok(Frame::Reply(Ok(Reply::Query(response)))) => Ok(*response == [1]),
             Ok(Frame::Reply(Err(error))) => Err(error),
             Ok(_) => Err(Error::unreachable(address, "its response is invalid")),
-            Err(problem) => Err(Error::unreachable(address, &format!("it {problem}"))),
+            Err(problem) => Err(problem.into_error(address)),
         }
     }
 
@@ -104,7 +104,7 @@ impl AdminClient {
             Ok(Frame::Chunk(_)) => {
                 return Err(Error::unreachable(address, "its response is invalid"));
             }
-            Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
+            Err(problem) => return Err(problem.into_error(address)),
         };
         // Set before the last chunk is sent: from then on the node may complete the restore, even
         // if the connection breaks.
@@ -136,10 +136,12 @@ impl AdminClient {
         };
         match response {
             Ok(Frame::Reply(response)) => response.map(drop),
-            Err(TIMED_OUT) if may_be_complete => Err(Error::outcome_unknown(RESTORE_TIMED_OUT)),
+            Err(Interruption::TimedOut) if may_be_complete => {
+                Err(Error::outcome_unknown(RESTORE_TIMED_OUT))
+            }
             _ if may_be_complete => Err(Error::outcome_unknown(RESTORE_UNKNOWN)),
-            Err(TIMED_OUT) => refused(format!(
-                "{address} {TIMED_OUT}, and lacks a part of the backup: it hangs; restart it for a restore"
+            Err(problem @ Interruption::TimedOut) => refused(format!(
+                "{address} {problem}, and lacks a part of the backup: it hangs; restart it for a restore"
             )),
             _ => refused(format!(
                 "the connection to {address} broke before it had the whole backup; try again"
@@ -174,11 +176,8 @@ async fn request_backup<'a>(
     match connection.next().await {
         Ok(Frame::Chunk(first)) => Ok((connection, first)),
         Ok(Frame::Reply(Err(error))) => Err(error),
-        Err(TIMED_OUT) => Err(Error::unreachable(address, &format!("it {TIMED_OUT}"))),
-        Ok(Frame::Reply(Ok(_))) | Err(_) => Err(Error::unreachable(
-            address,
-            "it closed the connection; an older version does not support backups on the client port",
-        )),
+        Ok(Frame::Reply(Ok(_))) => Err(Error::unreachable(address, "its response is invalid")),
+        Err(problem) => Err(problem.into_error(address)),
     }
 }
 

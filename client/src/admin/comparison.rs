@@ -2,18 +2,24 @@
 //!
 //! The *marker* is a random value in a no-op write. Each member computes its digest at that entry.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use consensus_api::Error;
 use futures::future::join_all;
 use tokio::time::timeout;
 
-use crate::admin::streaming::{CLOSED, Frame, StreamingCall};
-use crate::admin::{AdminClient, READ_TIMEOUT, invalid};
+use crate::admin::streaming::{Frame, IDLE_TIMEOUT, StreamingCall};
+use crate::admin::{AdminClient, invalid};
 use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::digest::ReplicaDigest;
 use crate::protocol::message::Reply;
-use crate::protocol::wire::{self, NONCE_BYTES};
+use crate::protocol::wire::{self, HEARTBEAT_INTERVAL, NONCE_BYTES};
+
+/// Time in which a member that sends heartbeats must expect the marker. A silent member fails
+/// earlier, and so is not reported as lagging.
+const PREPARE_TIMEOUT: Duration = IDLE_TIMEOUT.saturating_add(HEARTBEAT_INTERVAL);
 
 impl AdminClient {
     /// Returns the address and the digest of each member's state, in the order of the configured
@@ -61,15 +67,13 @@ async fn prepare<'a>(
     marker: [u8; NONCE_BYTES],
 ) -> Result<StreamingCall<'a>, Error> {
     let mut call = StreamingCall::begin(address, remote, AdminCall::Digest { marker }).await?;
-    match timeout(READ_TIMEOUT, call.next()).await {
+    match timeout(PREPARE_TIMEOUT, call.next()).await {
         Ok(Ok(Frame::Chunk(_))) => Ok(call),
         Ok(Ok(Frame::Reply(Err(error)))) => Err(error),
-        Ok(Ok(Frame::Reply(_)) | Err(CLOSED)) => Err(Error::unreachable(
-            address,
-            "it closed the connection; a member before version 0.1.3 cannot be compared",
-        )),
-        Ok(Err(_)) | Err(_) => Err(Error::Lagging {
-            waited: READ_TIMEOUT,
+        Ok(Ok(Frame::Reply(Ok(_)))) => Err(Error::unreachable(address, "its response is invalid")),
+        Ok(Err(problem)) => Err(problem.into_error(address)),
+        Err(_) => Err(Error::Lagging {
+            waited: PREPARE_TIMEOUT,
         }),
     }
 }
@@ -82,6 +86,6 @@ async fn receive(mut call: StreamingCall<'_>) -> Result<ReplicaDigest, Error> {
         }
         Ok(Frame::Reply(Err(error))) => Err(error),
         Ok(_) => Err(Error::unreachable(call.address, "its response is invalid")),
-        Err(problem) => Err(Error::unreachable(call.address, &format!("it {problem}"))),
+        Err(problem) => Err(problem.into_error(call.address)),
     }
 }

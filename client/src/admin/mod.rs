@@ -174,8 +174,7 @@ impl AdminClient {
     /// Returns the [health check](node::Node::health) of the first member that responds.
     ///
     /// # Errors
-    /// [`Error::NoLeader`] if no member is reachable. A member of a release without health checks
-    /// closes the connection, which gives [`Error::OutcomeUnknown`].
+    /// An [unreachable](Error::is_unreachable) error if no member is reachable.
     pub async fn health(&self) -> Result<Health, Error> {
         let response = self.send_call(AdminCall::Health).await?;
         Health::decode(&response).map_err(|error| invalid(WireError(error.0)))
@@ -268,8 +267,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// The errors of [`Node::finalize_upgrade`](node::Node::finalize_upgrade); [`Error::Refused`]
-    /// if this client may not administer. A member before version 0.1.3 closes the connection, and
-    /// the client tries the next member.
+    /// if this client may not administer.
     pub async fn finalize_upgrade(&self, version: u32) -> Result<(), Error> {
         self.change(AdminCall::FinalizeUpgrade { version }).await
     }
@@ -294,8 +292,8 @@ impl AdminClient {
     ///
     /// # Errors
     /// The errors of [`Node::propose`](node::Node::propose); [`Error::Refused`] if this client may
-    /// not administer. A member before version 0.1.2 closes the connection, which gives
-    /// [`Error::OutcomeUnknown`]. Any member does so if `padding` is far larger than a command.
+    /// not administer. If `padding` is far larger than a command, the member closes the connection,
+    /// which gives [`Error::OutcomeUnknown`].
     pub async fn noop_write(&self, padding: Bytes) -> Result<(), Error> {
         self.change(AdminCall::NoopWrite { padding }).await
     }
@@ -304,8 +302,7 @@ impl AdminClient {
     /// permission allows it.
     ///
     /// # Errors
-    /// The errors of [`Node::read`](node::Node::read). A member before version 0.1.2 closes the
-    /// connection, which gives [`Error::OutcomeUnknown`].
+    /// The errors of [`Node::read`](node::Node::read).
     pub async fn noop_read(&self) -> Result<(), Error> {
         self.send_call(AdminCall::NoopRead).await.map(drop)
     }

@@ -1,7 +1,7 @@
 //! [`StreamingCall`]: an admin call that may take long, such as a backup.
 
-use std::io;
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use consensus_api::Error;
@@ -20,9 +20,30 @@ pub(super) const NUMBER: u64 = 1;
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Time without any frame after which a member counts as hung.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-// The errors of `next`. Each continues a sentence whose subject is the member.
-pub(super) const TIMED_OUT: &str = "has sent nothing for 30 s";
-pub(super) const CLOSED: &str = "closed the connection";
+
+/// The reason why a member's next frame has not arrived. Its text continues a sentence whose subject
+/// is the member.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Interruption {
+    TimedOut,
+    Closed,
+}
+
+impl fmt::Display for Interruption {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TimedOut => write!(f, "has sent nothing for {} s", IDLE_TIMEOUT.as_secs()),
+            Self::Closed => f.write_str("closed the connection"),
+        }
+    }
+}
+
+impl Interruption {
+    /// Returns the error of a call to `address` that has had no effect.
+    pub(super) fn into_error(self, address: &str) -> Error {
+        Error::unreachable(address, &format!("it {self}"))
+    }
+}
 
 /// A call with its own connection, on which the member sends chunks and heartbeats before its
 /// reply.
@@ -62,18 +83,18 @@ impl<'a> StreamingCall<'a> {
         write_flushed(&mut self.writer, frame).await
     }
 
-    pub(super) async fn next(&mut self) -> Result<Frame, &'static str> {
+    pub(super) async fn next(&mut self) -> Result<Frame, Interruption> {
         next(&mut self.reader).await
     }
 }
 
-/// Returns the next non-empty chunk or the reply. The error is `CLOSED` or `TIMED_OUT`.
-pub(super) async fn next(reader: &mut Reader) -> Result<Frame, &'static str> {
+/// Returns the next non-empty chunk or the reply.
+pub(super) async fn next(reader: &mut Reader) -> Result<Frame, Interruption> {
     loop {
         match timeout(IDLE_TIMEOUT, read(reader)).await {
             Ok(Some(Frame::Chunk(chunk))) if chunk.is_empty() => {}
-            Ok(sent) => return sent.ok_or(CLOSED),
-            Err(_) => return Err(TIMED_OUT),
+            Ok(sent) => return sent.ok_or(Interruption::Closed),
+            Err(_) => return Err(Interruption::TimedOut),
         }
     }
 }

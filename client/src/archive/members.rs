@@ -90,7 +90,7 @@ impl Member {
         };
         let source = supply.source;
         let Some(own) = source.cluster else {
-            let cause = "its cluster has no ID yet, because it is starting, or because a member runs a version before 0.1.2";
+            let cause = "its cluster has no ID yet, because it is starting";
             return Err(Miss::Unavailable(cause.to_owned()));
         };
         if let Some(archived) = cluster.filter(|archived| *archived != own) {

@@ -89,8 +89,8 @@ impl Archiver {
         })
     }
 
-    /// Makes the archiver use only its given addresses, because its dialer reaches no other member.
-    #[doc(hidden)]
+    /// Makes the archiver use only its given addresses, for example because its dialer reaches no
+    /// other member.
     #[must_use]
     pub fn without_other_members(mut self) -> Self {
         self.members.finds_others = false;

@@ -12,8 +12,7 @@ use credentials::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use crate::client::abandoned::Abandoned;
-use crate::protocol::cancellation::is_acceptance;
+use crate::protocol::cancellation;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX, ReplyFrame};
 
@@ -29,7 +28,8 @@ struct InFlight {
     replies: Mutex<Option<BTreeMap<u64, oneshot::Sender<ReplyFrame>>>>,
     /// Arrival time of the last reply.
     last_reply_at: Mutex<Instant>,
-    abandoned: Mutex<Abandoned>,
+    /// The queue of the writer task, for cancellations.
+    frames: mpsc::Sender<Bytes>,
 }
 
 /// A connection counts as dead if a request is abandoned after at least this duration, and no reply
@@ -61,7 +61,7 @@ impl Connection {
         let in_flight = Arc::new(InFlight {
             replies,
             last_reply_at: Mutex::new(Instant::now()),
-            abandoned: Mutex::new(Abandoned::new(frames.clone())),
+            frames: frames.clone(),
         });
         let writing = tokio::spawn(write(writer, queue));
         let reading = read(reader, in_flight.clone());
@@ -147,7 +147,11 @@ impl Drop for InFlightGuard<'_> {
         let is_silent = *lock(&self.in_flight.last_reply_at) < self.begun
             && self.begun.elapsed() >= IDLE_TIMEOUT;
         if is_abandoned && self.is_cancellable {
-            lock(&self.in_flight.abandoned).cancel(self.number);
+            // If the queue is full, the request runs.
+            let _ = self
+                .in_flight
+                .frames
+                .try_send(cancellation::encode(self.number));
         }
         if is_abandoned && is_silent {
             *replies = None;
@@ -166,10 +170,6 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
 /// Dispatches replies until the connection ends, and then fails all requests in flight.
 async fn read(mut reader: Reader, in_flight: Arc<InFlight>) {
     while let Ok(contents) = read_frame(&mut reader, RESPONSE_BYTES_MAX + OVERHEAD_BYTES).await {
-        if is_acceptance(&contents) {
-            lock(&in_flight.abandoned).accept();
-            continue;
-        }
         let Ok(reply) = wire::decode_reply(contents) else {
             break;
         };

@@ -56,8 +56,7 @@ impl ClientCredentials {
         }
     }
 
-    /// Selects the handshake that allows an empty cluster name. Members of version 0.1.0 do not
-    /// support that handshake.
+    /// Selects the handshake that allows an empty cluster name.
     pub(crate) fn for_admin(self) -> Self {
         Self {
             is_admin: true,

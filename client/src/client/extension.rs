@@ -67,9 +67,7 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
     /// permission allows this call.
     ///
     /// # Errors
-    /// An [unreachable](Error::is_unreachable) error if no member admits this client. A member of a
-    /// release without extensions closes the connection, which gives such an error or
-    /// [`Error::OutcomeUnknown`].
+    /// An [unreachable](Error::is_unreachable) error if no member admits this client.
     pub async fn is_served(&self) -> Result<bool, Error> {
         let listeners: Vec<Remote> = self.members.iter().map(Remote::to_listener).collect();
         let names: Vec<String> = send(&listeners, &Call::Admin(AdminCall::Extensions)).await?;

@@ -9,7 +9,7 @@ use tokio::io::AsyncReadExt;
 use crate::client::credentials::ClientCredentials;
 #[cfg(feature = "tls")]
 use crate::client::tls::refusal_in;
-use crate::legacy::no_group;
+use crate::protocol::no_group;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
     CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NO_PROOF, NONCE_BYTES, PROOF,
@@ -18,10 +18,7 @@ use crate::protocol::wire::{
 
 /// The error if the other side responds in another protocol.
 const NO_LISTENER: &str = "the address is not the client port of a cluster";
-const CLOSED: &str = "it closed the connection, as the members' port does; give the address of the member's client port";
-const CLOSED_TO_PROOFS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support secrets";
-pub(crate) const CLOSED_TO_GROUPS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support groups";
-pub(crate) const CLOSED_TO_EXTENSIONS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support extensions";
+pub(crate) const CLOSED: &str = "it closed the connection, as the members' port does; give the address of the member's client port";
 /// The error if the member's own proof of the secret is wrong. "It" is the member.
 pub(crate) const UNPROVEN: &str =
     "it does not know the client's secret; give it the same secret, or check the address";
@@ -57,17 +54,17 @@ pub(crate) async fn client_handshake(
     credentials: &ClientCredentials,
 ) -> Result<(), HandshakeFailure> {
     let secret = credentials.secret.as_ref();
-    // Use the oldest sufficient handshake version, so that older members accept it.
-    let (magic, why_closed) = match destination {
-        Destination::Extension(_) => (EXTENSION_MAGIC, CLOSED_TO_EXTENSIONS),
-        _ if *destination != Destination::DEFAULT => (GROUP_MAGIC, CLOSED_TO_GROUPS),
-        _ if secret.is_some() || credentials.is_admin => (PROVING_MAGIC, CLOSED_TO_PROOFS),
-        _ => (MAGIC, CLOSED),
+    // The handshake without a challenge saves a round trip.
+    let magic = match destination {
+        Destination::Extension(_) => EXTENSION_MAGIC,
+        _ if *destination != Destination::DEFAULT => GROUP_MAGIC,
+        _ if secret.is_some() || credentials.is_admin => PROVING_MAGIC,
+        _ => MAGIC,
     };
     let mut hello = magic.to_vec();
     hello.push(u8::try_from(cluster.len()).map_err(|_| "the cluster's name is too long")?);
     hello.extend_from_slice(cluster.as_bytes());
-    let closed = |error| refusal_in(&error).unwrap_or_else(|| why_closed.to_owned());
+    let closed = |error| refusal_in(&error).unwrap_or_else(|| CLOSED.to_owned());
     if magic == MAGIC {
         send(stream, &hello).await;
         return read_admission(stream, closed).await;

@@ -48,9 +48,9 @@ impl ClusterBinding {
             return Err(Error::Stopped { cause });
         }
         let Some(cluster) = cluster else {
-            let reason = status.why_no_leader().unwrap_or_else(|| {
-                "upgrade the members before version 0.1.2, if there are any".to_owned()
-            });
+            let reason = status
+                .why_no_leader()
+                .unwrap_or_else(|| "its members have not agreed on the ID".to_owned());
             return Err(failed(&format!("it has no cluster ID yet: {reason}")));
         };
         if let Some(removal) = status.removed {

@@ -55,7 +55,7 @@ pub(crate) enum AdminCall {
     /// Runs a health check.
     Health,
     /// Requests a health check that the member may share among clients. The call is a `Health` with
-    /// a further field, which a member of version 0.1.2 ignores.
+    /// a further field.
     RecentHealth,
     /// Lists the names of the extensions that a listener serves. Valid only on a connection to the
     /// listener itself.

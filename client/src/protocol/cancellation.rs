@@ -1,9 +1,7 @@
 //! The frames with which a client cancels a read that its caller has abandoned.
 //!
-//! An earlier member closes a connection at a frame of an unknown kind. So the client first asks
-//! whether the member accepts cancellations. The question is a status call with a further field,
-//! which an earlier member ignores. The client ignores that member's reply, because the question
-//! has the number of an abandoned request.
+//! A client of 0.1.3 first asks whether the member accepts cancellations. The question is a status
+//! call with a further field.
 
 use bytes::Bytes;
 use consensus_api::Wire;
@@ -26,16 +24,6 @@ pub(crate) enum Cancellation {
 }
 
 impl Cancellation {
-    /// Encodes the frame for the request `number`.
-    pub(crate) fn encode(self, number: u64) -> Bytes {
-        wire::frame(number, |out| {
-            if self == Self::Question {
-                Call::Admin(AdminCall::Status).put(out);
-            }
-            CANCELLATION.put(out);
-        })
-    }
-
     /// Decodes the request number and the frame. Returns `None` for the contents of another frame.
     pub(crate) fn decode(contents: &Bytes) -> Option<(u64, Self)> {
         if contents.len() > CANCELLATION_BYTES_MAX || contents.last() != Some(&CANCELLATION) {
@@ -51,17 +39,10 @@ impl Cancellation {
     }
 }
 
-/// Encodes the member's answer to the question `number`.
-pub(crate) fn encode_acceptance(number: u64) -> Bytes {
-    Cancellation::Cancel.encode(number)
-}
-
-/// Returns whether a member's frame with these contents accepts cancellations.
-pub(crate) fn is_acceptance(contents: &Bytes) -> bool {
-    matches!(
-        Cancellation::decode(contents),
-        Some((_, Cancellation::Cancel))
-    )
+/// Encodes the cancellation of the request `number`. A member accepts the question `number` with the
+/// same frame.
+pub(crate) fn encode(number: u64) -> Bytes {
+    wire::frame(number, |out| CANCELLATION.put(out))
 }
 
 #[cfg(test)]
@@ -70,22 +51,22 @@ mod tests {
     use crate::protocol::wire::HEADER_BYTES;
 
     #[test]
-    fn frames_round_trip_and_differ_from_calls() {
-        for frame in [Cancellation::Question, Cancellation::Cancel] {
-            let contents = frame.encode(5).slice(HEADER_BYTES..);
-            assert_eq!(Cancellation::decode(&contents), Some((5, frame)));
-        }
+    fn frames_decode_and_differ_from_calls() {
+        let cancel = encode(5).slice(HEADER_BYTES..);
+        assert_eq!(&cancel[..], b"\x05\0\0\0\0\0\0\0\x0b");
+        assert_eq!(
+            Cancellation::decode(&cancel),
+            Some((5, Cancellation::Cancel))
+        );
+        let question = Bytes::from_static(b"\x05\0\0\0\0\0\0\0\x04\x01\0\0\0\0\0\0\0\0\0\x0b");
+        assert_eq!(
+            Cancellation::decode(&question),
+            Some((5, Cancellation::Question))
+        );
         for len in 0..CANCELLATION_BYTES_MAX {
             let call = Call::Extension(vec![CANCELLATION; len].into());
             let contents = wire::encode_call(5, &call).slice(HEADER_BYTES..);
             assert_eq!(Cancellation::decode(&contents), None);
         }
-    }
-
-    #[test]
-    fn question_is_status_call_for_earlier_member() {
-        let contents = Cancellation::Question.encode(5).slice(HEADER_BYTES..);
-        let status = Call::Admin(AdminCall::Status);
-        assert_eq!(wire::decode_call(contents), Ok((5, status)));
     }
 }

@@ -12,7 +12,7 @@
 //! u8 0, or u8 1, u64 entry of the removal and u64 node that reported it, or 0
 //! list of warnings     text
 //! u8 0, or u8 1 and text why it has stopped
-//! 16 bytes of cluster ID, if the node has one; clients before 0.1.2 ignore them
+//! 16 bytes of cluster ID, if the node has one
 //! the state of leader placement as in a peer message of kind 22, if the node has both that state and a cluster ID
 //! ```
 

@@ -52,10 +52,10 @@ use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp, StopCau
 use node::internal::AdminRefusal;
 use node::{ReadLevel, SessionAnswer};
 
-use crate::legacy::stall::Stall;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::permission::Permission;
+use crate::protocol::stall::Stall;
 
 /// Magic of the handshake without authentication.
 pub(crate) const MAGIC: &[u8; 8] = b"qrclnt01";
@@ -73,7 +73,6 @@ pub(crate) const WELCOME: u8 = 0;
 /// Tag of the member's handshake message that refuses the client. The reason follows.
 pub(crate) const REFUSED: u8 = 1;
 /// The byte after the reason of a refusal, if the client's credentials or cluster name are wrong.
-/// Members before version 0.1.3 never send this byte, and their clients ignore it.
 pub(crate) const REJECTED: u8 = 1;
 /// Tag of the member's handshake message that asks for a proof. A nonce follows.
 pub(crate) const CHALLENGE: u8 = 2;

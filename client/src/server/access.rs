@@ -114,8 +114,7 @@ impl ClientAccess {
     }
 
     /// Returns the remedy for a port that anybody can write to.
-    #[doc(hidden)]
-    pub fn open_port_remedy(&self) -> String {
+    pub(crate) fn open_port_remedy(&self) -> String {
         format!(
             "set {}",
             self.secret_option
@@ -131,8 +130,7 @@ impl ClientAccess {
         format!("this client may {granted}, not {required}; give it {name}")
     }
 
-    /// Returns the noun phrase for the credential that grants `permission`.
-    #[doc(hidden)]
+    /// Returns the [name of the credential](Self::credential_name) that grants `permission`.
     pub fn credential_for(&self, permission: Permission) -> &str {
         self.credential_names.get(&permission).map_or(
             "a secret or certificate to which the member grants that permission",
@@ -141,8 +139,7 @@ impl ClientAccess {
     }
 
     /// Logs a refused handshake, with a rate limit for each source address and `cause`.
-    #[doc(hidden)]
-    pub fn log_refusal(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
+    pub(crate) fn log_refusal(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
         self.refusals.record(from, cause, reason);
     }
 
@@ -160,7 +157,6 @@ impl ClientAccess {
     }
 
     /// Returns whether every client that reaches the listener has `permission`.
-    #[doc(hidden)]
     pub fn is_open_to(&self, permission: Permission) -> bool {
         self.anonymous_permission() >= Some(permission)
     }
@@ -239,38 +235,53 @@ impl ClientAccess {
     }
 }
 
-/// The methods for the JSON gateway of `quorate-service`.
+/// A [`ClientAccess`] for a port that serves HTTP, such as the JSON gateway of `quorate-service`.
 #[cfg(feature = "tls")]
-#[doc(hidden)]
-impl ClientAccess {
-    /// Returns the same policy with the refusal log of `port`, such as "the gateway".
-    #[must_use]
-    pub fn for_port(self, port: &'static str) -> Self {
-        Self {
-            refusals: Arc::new(RefusalLog::new(port)),
-            ..self
-        }
+#[derive(Debug)]
+pub struct HttpAccess(ClientAccess);
+
+#[cfg(feature = "tls")]
+impl HttpAccess {
+    /// Creates the policy of `port`, such as "the gateway", with its own log of refusals.
+    pub fn new(access: ClientAccess, port: &'static str) -> Self {
+        let refusals = Arc::new(RefusalLog::new(port));
+        Self(ClientAccess { refusals, ..access })
+    }
+
+    /// Returns the policy that this port shares with the client port.
+    pub const fn shared(&self) -> &ClientAccess {
+        &self.0
+    }
+
+    /// Returns the remedy for a port that anybody can write to.
+    pub fn open_port_remedy(&self) -> String {
+        self.0.open_port_remedy()
+    }
+
+    /// Logs a refused request, with a rate limit for each source address and `cause`.
+    pub fn log_refusal(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
+        self.0.log_refusal(from, cause, reason);
     }
 
     /// Returns whether any secret is configured.
     pub fn has_secrets(&self) -> bool {
-        !self.secrets.is_empty()
+        !self.0.secrets.is_empty()
     }
 
     /// Returns whether clients must use TLS.
     pub const fn has_tls(&self) -> bool {
-        self.tls.is_some()
+        self.0.tls.is_some()
     }
 
     /// Runs the TLS handshake for HTTP/1.1, if TLS is configured. Also returns the permission that
     /// the client has without a secret. A plaintext connection is returned unchanged, so that the
     /// caller can refuse the client with a reason.
-    pub async fn secure_http(
+    pub async fn secure(
         &self,
         mut stream: ByteStream,
     ) -> io::Result<(Socket<ByteStream>, Option<Permission>)> {
         let from = stream.remote_addr();
-        let socket = match &self.tls {
+        let socket = match &self.0.tls {
             // An HTTP request begins with its method.
             Some(tls)
                 if !stream
@@ -279,11 +290,11 @@ impl ClientAccess {
                     .is_some_and(|byte| byte.is_ascii_alphabetic()) =>
             {
                 let accepted = tls.handshake_http(stream).await;
-                Socket::Tls(accepted.inspect_err(|error| self.refusals.record_tls(from, error))?)
+                Socket::Tls(accepted.inspect_err(|error| self.0.refusals.record_tls(from, error))?)
             }
             _ => Socket::Plain(stream),
         };
-        let permission = self.without_secret(&socket).unwrap_or(None);
+        let permission = self.0.without_secret(&socket).unwrap_or(None);
         Ok((socket, permission))
     }
 
@@ -292,7 +303,7 @@ impl ClientAccess {
     pub fn permission_of(&self, secret: &[u8]) -> Option<Permission> {
         let key = Secret::new(secret).ok()?.proving_key(false);
         let proof = key.proof(credentials::Side::Caller, &[], &[]);
-        let (permission, _) = self.proven(&proof, &[], &[])?;
+        let (permission, _) = self.0.proven(&proof, &[], &[])?;
         Some(permission)
     }
 }

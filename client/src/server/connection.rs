@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use crate::panics::log_panic;
-use crate::protocol::cancellation::{CANCELLATION_BYTES_MAX, Cancellation, encode_acceptance};
+use crate::protocol::cancellation::{self, CANCELLATION_BYTES_MAX, Cancellation};
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES};
@@ -150,7 +150,7 @@ async fn read_requests(
             Some((number, Cancellation::Question)) => {
                 drop(permit);
                 let _ = replies
-                    .send((encode_acceptance(number), Reservation::Nothing))
+                    .send((cancellation::encode(number), Reservation::Nothing))
                     .await;
                 continue;
             }

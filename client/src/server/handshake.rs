@@ -10,8 +10,8 @@ use consensus_api::GroupId;
 use credentials::{ByteStream, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
-use crate::legacy::no_group;
 use crate::protocol::keepalive::disable_user_timeout;
+use crate::protocol::no_group;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
@@ -249,9 +249,7 @@ mod tests {
 
     use super::*;
     use crate::client::credentials::ClientCredentials;
-    use crate::client::handshake::{
-        CLOSED_TO_EXTENSIONS, CLOSED_TO_GROUPS, UNPROVEN, client_handshake,
-    };
+    use crate::client::handshake::{CLOSED, UNPROVEN, client_handshake};
 
     fn secret(byte: u8) -> Secret {
         Secret::new([byte; 32]).unwrap()
@@ -350,7 +348,7 @@ mod tests {
     }
 
     /// Returns a client's first message, and the client's error when the member closes the
-    /// connection, as an older member would.
+    /// connection.
     async fn hello_of(
         destination: Destination,
         credentials: ClientCredentials,
@@ -368,7 +366,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_nonzero_group_uses_newest_handshake() {
+    async fn handshake_depends_on_secret_and_group() {
         assert_eq!(
             hello_of(Destination::DEFAULT, ClientCredentials::default())
                 .await
@@ -390,11 +388,11 @@ mod tests {
             &hello[..hello.len() - NONCE_BYTES],
             b"qrclnt03\x07orchard\x07\x01\0\0"
         );
-        assert_eq!(outcome, CLOSED_TO_GROUPS);
+        assert_eq!(outcome, CLOSED);
     }
 
     #[tokio::test]
-    async fn extension_handshake_with_older_member_names_remedy() {
+    async fn extension_handshake_names_extension() {
         let (hello, outcome) = hello_of(
             Destination::Extension("echo".into()),
             ClientCredentials::default(),
@@ -404,7 +402,7 @@ mod tests {
             &hello[..hello.len() - NONCE_BYTES],
             b"qrclnt04\x07orchard\x04echo"
         );
-        assert_eq!(outcome, CLOSED_TO_EXTENSIONS);
+        assert_eq!(outcome, CLOSED);
     }
 
     #[tokio::test]

@@ -21,11 +21,11 @@ use node::{Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::time::timeout;
 
-use crate::legacy::no_group;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::groups::{self, GroupStatus};
 use crate::protocol::message::{Reply, encode};
+use crate::protocol::no_group;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, Destination, OVERHEAD_BYTES};
@@ -86,36 +86,11 @@ impl ClientListenerConfig {
         address: impl ToSocketAddrs,
         node: Node<S, D>,
     ) -> io::Result<ClientListener> {
-        self.open_with_access(address, node, ClientAccess::default())
-            .await
-    }
-
-    /// Use [`serve`](Self::serve) with a bound `TcpListener`, as this method does.
-    ///
-    /// # Errors
-    /// The errors of [`open`](Self::open).
-    #[doc(hidden)]
-    pub async fn open_with_access<S: Queryable, D: 'static>(
-        self,
-        address: impl ToSocketAddrs,
-        node: Node<S, D>,
-        access: ClientAccess,
-    ) -> io::Result<ClientListener> {
-        self.serve(TcpListener::bind(address).await?, node, access)
-    }
-
-    /// Use [`serve_host`](Self::serve_host) with a bound `TcpListener`, as this method does.
-    ///
-    /// # Errors
-    /// The errors of [`open`](Self::open).
-    #[doc(hidden)]
-    pub async fn open_on_host<D: 'static, E: 'static>(
-        self,
-        address: impl ToSocketAddrs,
-        host: &Host<D, E>,
-        access: ClientAccess,
-    ) -> io::Result<ClientListener> {
-        self.serve_host(TcpListener::bind(address).await?, host, access)
+        self.serve(
+            TcpListener::bind(address).await?,
+            node,
+            ClientAccess::default(),
+        )
     }
 
     /// Opens a client listener for a node that needs an access policy, or other connections than

@@ -156,7 +156,7 @@ pub(crate) async fn run(
         kinds,
         report: Report::new(printable(&title), settings.latency_bound, series),
     };
-    bench.check(&endpoint).await?;
+    bench.check().await?;
     bench.write_plot()?;
     let interrupted = interruption()
         .map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
@@ -207,15 +207,11 @@ async fn choose_node(admin: &AdminClient) -> Result<(String, String), String> {
 
 impl Bench<'_> {
     /// Sends a request of each kind, and explains a failure. A node closes the connection at a call
-    /// that is unknown or too large.
-    async fn check(&self, endpoint: &str) -> Result<(), String> {
+    /// that is too large.
+    async fn check(&self) -> Result<(), String> {
         let connection = &self.connections[..1];
-        probe(Kind::Reads, connection, &Bytes::new()).await.map_err(|error| match error {
-            ProbeError::Failed(Error::OutcomeUnknown { .. }) => format!(
-                "{endpoint} shows its status, but closes the connection at a request of the benchmark, as quorate before 0.1.2 does; upgrade that node"
-            ),
-            error => probe_failure(Kind::Reads, error),
-        })?;
+        let read = probe(Kind::Reads, connection, &Bytes::new()).await;
+        read.map_err(|error| probe_failure(Kind::Reads, error))?;
         if !self.kinds.contains(&Kind::Writes) {
             return Ok(());
         }

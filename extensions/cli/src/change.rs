@@ -5,12 +5,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
-use program::Explain;
-use program::address;
+use program::{Explain, Explanation, address};
 use quorate::admin::{AdminClient, Membership};
-use quorate::health::Contact;
-use quorate::runtime::Role;
-use quorate::transport::ConnectionState;
 use quorate::{Error, NodeId};
 use serde_json::json;
 
@@ -109,7 +105,12 @@ pub(crate) async fn execute(
                 explain(&error)
                     .with_context("nothing was changed, because the members cannot be read")
             })?;
-            let warning = removal_warning(&members, *id, *force, &unhealthy_nodes(admin).await);
+            let unhealthy = if *force {
+                Vec::new()
+            } else {
+                unhealthy_nodes(admin).await?
+            };
+            let warning = removal_warning(&members, *id, *force, &unhealthy);
             confirm(warning.as_deref(), options)?;
             let removed = if *force {
                 admin.force_remove(*id).await
@@ -194,35 +195,14 @@ async fn current_leader(admin: &AdminClient) -> Option<NodeId> {
         .leader
 }
 
-/// Returns the voters that could not take over. With an earlier release, returns the nodes that the
-/// leader cannot reach.
-async fn unhealthy_nodes(admin: &AdminClient) -> Vec<NodeId> {
-    if let Ok(health) = admin.health().await
-        && health
-            .members
-            .iter()
-            .all(|member| !matches!(member.contact, Contact::Connected { .. }))
-    {
-        let fit = health.healthy_voters();
-        return health
-            .members
-            .iter()
-            .map(|member| member.node)
-            .filter(|node| !fit.contains(node))
-            .collect();
-    }
-    let statuses = admin.statuses().await;
-    let leader = statuses
-        .iter()
-        .filter_map(|(_, status)| status.as_ref().ok());
-    let leader = leader
-        .filter(|status| status.role == Role::Leader)
-        .max_by_key(|status| status.generation);
-    let peers = leader.iter().flat_map(|status| &status.connections);
-    peers
-        .filter(|peer| peer.reach == ConnectionState::Closed)
-        .map(|peer| peer.peer)
-        .collect()
+/// Returns the members that could not take over.
+async fn unhealthy_nodes(admin: &AdminClient) -> Result<Vec<NodeId>, Explanation> {
+    let health = admin.health().await.map_err(|error| {
+        explain(&error).with_context("nothing was changed, because the health cannot be checked")
+    })?;
+    let healthy = health.healthy_voters();
+    let members = health.members.iter().map(|member| member.node);
+    Ok(members.filter(|node| !healthy.contains(node)).collect())
 }
 
 /// Returns a warning to confirm if the removal is forced, or if afterwards another failure would

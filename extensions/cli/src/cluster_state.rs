@@ -7,19 +7,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use program::{Explain, Explanation};
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
-use quorate::machine::Index;
-use quorate::machine::LogTime;
 use quorate::runtime::PlacementStatus;
 use quorate::{Error, NodeId, Status};
 use quorate_partitions::{Map, PartitionsAdmin};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::failure::with_connection_remedy;
 use crate::options::Options;
@@ -29,10 +27,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a member that the operator has not named. It exceeds the duration of a health check
 /// with the default options.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time in which the members of a release without health checks must reach the commit index.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between the statuses that are compared with the commit index.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The responses of a node.
 pub(crate) struct NodeState {
@@ -70,17 +64,7 @@ impl ClusterState {
             .group
             .is_none_or(|group| group == 0 || group >= Map::FIRST_GROUP.0)
         {
-            // A release without health checks reports no version, and does not list its extensions.
-            let is_current = |node: &NodeState| {
-                node.health
-                    .member(node.status.node)
-                    .and_then(|member| member.report()?.version.as_ref())
-                    .is_some()
-            };
-            let asked = cluster
-                .endpoints
-                .iter()
-                .filter(|(_, state)| state.as_ref().is_ok_and(is_current));
+            let asked = cluster.endpoints.iter().filter(|(_, state)| state.is_ok());
             let asked: Vec<&String> = asked.map(|(endpoint, _)| endpoint).collect();
             if !asked.is_empty() {
                 let admin = PartitionsAdmin::remote(&options.cluster, asked, credentials.clone());
@@ -103,17 +87,7 @@ impl ClusterState {
             .iter()
             .map(|endpoint| connect(&[endpoint]))
             .collect();
-        let statuses = join_all(clients.iter().map(status)).await;
-        let committed = statuses
-            .iter()
-            .flatten()
-            .map(|status| status.commit)
-            .max()
-            .unwrap_or_default();
-        let states = clients.iter().zip(statuses).map(async |(client, first)| {
-            first?;
-            query(client, committed).await
-        });
+        let states = clients.iter().map(query);
         let endpoints = endpoints
             .iter()
             .map(|endpoint| (*endpoint).to_owned())
@@ -141,7 +115,7 @@ impl ClusterState {
                 cluster.endpoints.iter().all(|(named, _)| named != address) && asked.insert(*node)
             });
             let states = addresses.into_iter().map(async |(node, address)| {
-                let state = timeout(MEMBER_TIMEOUT, query(&connect(&[address]), committed))
+                let state = timeout(MEMBER_TIMEOUT, query(&connect(&[address])))
                     .await
                     .ok()?
                     .ok()?;
@@ -277,14 +251,11 @@ async fn status(client: &AdminClient) -> Result<Status, Error> {
     }
 }
 
-/// Collects the responses of the single node that `client` addresses. `committed` is the highest
-/// commit index of all endpoints.
-async fn query(client: &AdminClient, committed: Index) -> Result<NodeState, Error> {
-    // An earlier release closes the connection in response, so no other call may be in flight.
-    let health = match client.health().await {
-        Ok(health) => health,
-        Err(_) => health_from_statuses(client, committed).await?,
-    };
+/// Collects the responses of the single node that `client` addresses.
+async fn query(client: &AdminClient) -> Result<NodeState, Error> {
+    // The status has a short timeout, so a hung node fails before the health check.
+    status(client).await?;
+    let health = client.health().await?;
     let status = status(client).await?;
     let (mut placements, readiness) =
         join(client.leader_placements(), readiness(client, &status)).await;
@@ -313,35 +284,6 @@ async fn readiness(client: &AdminClient, status: &Status) -> Result<Duration, St
             .map(|_| start.elapsed())
             .map_err(|error| error.to_string()),
         Err(_) => Err(format!("a read takes longer than {READ_TIMEOUT:?}")),
-    }
-}
-
-/// Returns the health of a node whose release has no health checks.
-async fn health_from_statuses(client: &AdminClient, committed: Index) -> Result<Health, Error> {
-    let cluster_id = client
-        .cluster_ids()
-        .await
-        .pop()
-        .and_then(|(_, id)| id.ok().flatten());
-    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    loop {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let mut health = Health::from_status(
-            &status(client).await?,
-            committed,
-            LogTime(now.as_millis() as u64),
-        );
-        let lags = health
-            .members
-            .iter()
-            .any(|member| member.lag_entries + member.unapplied_entries > 0);
-        if !lags || Instant::now() >= deadline {
-            health.cluster_id = cluster_id;
-            return Ok(health);
-        }
-        sleep(CATCH_UP_INTERVAL).await;
     }
 }
 

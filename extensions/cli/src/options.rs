@@ -22,7 +22,6 @@ pub struct Options {
     #[arg(
         short,
         long = "endpoint",
-        alias = "endpoints",
         value_parser = |text: &str| Ok::<_, String>(address::connect_or_verbatim(text)),
         value_name = "HOST:PORT",
         env = "QUORATE_ENDPOINTS",

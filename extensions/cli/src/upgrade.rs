@@ -155,9 +155,6 @@ async fn finalize(
         };
         let prefix = &group.prefix;
         match health.can_finalize(version) {
-            Ok(()) if health.agreed_version().is_none() => errors.push(format!(
-                "{prefix}the members run a release before 0.1.3, which agrees on versions by itself"
-            )),
             Ok(()) => pending.push((group, address, version)),
             Err(obstacles) => errors.push(format!(
                 "{prefix}version {version} cannot be finalized: {obstacles}"
@@ -228,8 +225,7 @@ fn show(groups: &[Group], options: &Options) -> Result<(), Explanation> {
 /// finalized.
 pub(crate) fn describe(health: &Health, options: &Options) -> String {
     let Some(agreed) = health.agreed_version() else {
-        return "The agreed version is unknown: no member of quorate 0.1.3 or later has responded."
-            .to_owned();
+        return "The agreed version is unknown: no running member has reported it.".to_owned();
     };
     let agreed = format!("Version {agreed} is agreed.");
     let Some(version) = pending_version(health) else {

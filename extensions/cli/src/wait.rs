@@ -97,8 +97,13 @@ fn obstacle(cluster: &ClusterState, node: Option<NodeId>) -> Result<Option<Strin
     let (Some(health), Some(readiness)) = (&cluster.health, cluster.readiness()) else {
         return Ok(Some(printable(&cluster.errors().join("; "))));
     };
-    if readiness.is_err() {
-        return Ok(Some("the cluster does not serve".to_owned()));
+    if let Err(cause) = readiness {
+        // The cause may include a remedy for a single group, which does not apply to partitions.
+        return Ok(Some(if cluster.is_partitioned == Some(false) {
+            format!("the cluster does not serve: {}", printable(cause))
+        } else {
+            "the cluster does not serve".to_owned()
+        }));
     }
     if cluster.is_partitioned.is_none() {
         return Ok(Some(

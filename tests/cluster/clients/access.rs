@@ -8,6 +8,7 @@ use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::runtime::Role;
 use quorate::{Client, ClientListener, Error, NodeId};
+use tokio::net::TcpListener;
 
 use super::served::{Counter, Served};
 
@@ -24,8 +25,11 @@ async fn listener_with_secrets(cluster: &Served, id: u64) -> ClientListener {
         });
     let config = ClientListenerConfig::default();
     config
-        .open_with_access("127.0.0.1:0", cluster.node(id).clone(), access)
-        .await
+        .serve(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            cluster.node(id).clone(),
+            access,
+        )
         .unwrap()
 }
 
@@ -103,8 +107,11 @@ pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine
     let next = cluster.node(4).clone();
     let access = ClientAccess::default().anonymous(Permission::Administer);
     let next = ClientListenerConfig::default()
-        .open_with_access("127.0.0.1:0", next, access)
-        .await
+        .serve(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            next,
+            access,
+        )
         .unwrap();
     let both = [listener.local_addr(), next.local_addr()].map(|address| address.to_string());
     let operator = AdminClient::remote("counters", [&both[1]], None);

@@ -60,9 +60,12 @@ async fn cluster<E: Engine>() -> ([Node<Text>; 3], ClientListener) {
         .start(Text::default)
         .into_nodes();
     nodes[0].propose(LETTERS).await.unwrap();
-    let listener =
-        ClientListenerConfig::default().open_with_access(ANY, nodes[0].clone(), operators());
-    (nodes, listener.await.unwrap())
+    let listener = ClientListenerConfig::default().serve(
+        TcpListener::bind(ANY).await.unwrap(),
+        nodes[0].clone(),
+        operators(),
+    );
+    (nodes, listener.unwrap())
 }
 
 pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
@@ -166,9 +169,12 @@ pub(crate) async fn backup_over_broken_connection_fails<E: Engine>() {
 
     // Backup and restore require the permission `Administer`.
     let access = ClientAccess::default().anonymous(Permission::Write);
-    let open =
-        ClientListenerConfig::default().open_with_access(ANY, nodes[1].clone(), access.clone());
-    let refused = admin(open.await.unwrap().local_addr())
+    let open = ClientListenerConfig::default().serve(
+        TcpListener::bind(ANY).await.unwrap(),
+        nodes[1].clone(),
+        access.clone(),
+    );
+    let refused = admin(open.unwrap().local_addr())
         .backup(&mut file)
         .await
         .unwrap_err()

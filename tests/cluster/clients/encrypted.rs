@@ -8,6 +8,7 @@ use quorate::client::{
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use tests::authority::Authority;
+use tokio::net::TcpListener;
 
 use super::served::{Counter, LONG, Served};
 
@@ -29,12 +30,12 @@ async fn encrypted<E: Engine>() {
     let access = ClientAccess::default()
         .tls(tls)
         .secret(Permission::Write, secret.clone());
-    let listener = ClientListenerConfig::default().open_with_access(
-        "127.0.0.1:0",
+    let listener = ClientListenerConfig::default().serve(
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
         cluster.node(1).clone(),
         access,
     );
-    let listener = listener.await.unwrap();
+    let listener = listener.unwrap();
     let address = listener.local_addr().to_string();
 
     let tls = ClientTls::from_pem(&authority).unwrap();

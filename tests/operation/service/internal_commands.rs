@@ -12,6 +12,7 @@ use quorate::{Client, Error, Node, NodeId};
 use tests::selected::Selected;
 use tests::wait::{Wait, eventually};
 use tests::{ClusterSetup, lone_node};
+use tokio::net::TcpListener;
 
 use super::tasks::{Command, Tasks};
 use super::{samples, start_on_disk};
@@ -59,8 +60,11 @@ async fn internal_command_on_the_listener_of_a_host_is_refused() {
     let host = setup.start_host(1);
     let node = host.group(0, [1], Tasks::default()).start().unwrap();
     let listener = ClientListenerConfig::default()
-        .open_on_host("127.0.0.1:0", &host, ClientAccess::default())
-        .await
+        .serve_host(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            &host,
+            ClientAccess::default(),
+        )
         .unwrap();
     listener.add_group(node.clone()).unwrap();
     let members = [(1_u64, listener.local_addr().to_string())];

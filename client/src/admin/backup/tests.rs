@@ -1,4 +1,4 @@
-//! Tests of backups and restores whose peer hangs or disconnects.
+//! Tests of backups, restores and other admin calls whose peer hangs or disconnects.
 
 use std::io;
 use std::sync::Arc;
@@ -301,4 +301,41 @@ async fn backup_slow_snapshot_sends_heartbeats() {
         drop(snapshot);
     };
     join!(send_chunks(from, NUMBER, &replies), reading);
+}
+
+#[tokio::test]
+async fn forget_archives_with_unreachable_member_returns_error_of_running_member() {
+    // Bound, but not listening.
+    let down = tokio::net::TcpSocket::new_v4().unwrap();
+    down.bind(ANY.parse().unwrap()).unwrap();
+    let member = TcpListener::bind(ANY).await.unwrap();
+    let addresses = [down.local_addr(), member.local_addr()];
+    let admin = AdminClient::remote("", addresses.map(|it| it.unwrap().to_string()), None);
+    let serving = async {
+        let mut socket = accept_admin(&member).await;
+        let call = read_frame(&mut socket, OVERHEAD_BYTES).await.unwrap();
+        let (number, _) = wire::decode_call(call).unwrap();
+        let reply = wire::encode_reply(number, &(None, Err(Error::StorageFull)), "");
+        socket.write_all(&reply).await.unwrap();
+        socket
+    };
+    let (result, _socket) = join!(admin.forget_archives(), serving);
+    assert_eq!(result, Err(Error::StorageFull));
+}
+
+#[tokio::test]
+async fn comparison_reports_hung_member_as_unreachable_and_not_as_lagging() {
+    let member = TcpListener::bind(ANY).await.unwrap();
+    let admin = AdminClient::remote("", [member.local_addr().unwrap().to_string()], None);
+    let hanging = async {
+        let socket = accept_call(&member).await;
+        tokio::time::pause();
+        socket
+    };
+    let (digests, _socket) = join!(admin.digests(), hanging);
+    let error = digests.unwrap().remove(0).1.unwrap_err();
+    assert!(
+        error.is_unreachable() && error.to_string().contains("has sent nothing"),
+        "{error}"
+    );
 }

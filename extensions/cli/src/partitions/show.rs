@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use program::Explanation;
 use quorate::internal::byte_size;
-use quorate_partitions::{PartitionReport, Report};
+use quorate_partitions::{GroupHealth, HostState, PartitionReport, Report};
 use status_page::{GroupRow, HostRow, PartitionRow, PartitionTable, ReplicaRow};
 
 use crate::console::print;
@@ -41,8 +41,8 @@ pub(super) async fn run(
     let report = cluster.admin.report().await?;
     let mut table = PartitionTable::new(&report);
     let is_healthy = table.problems.is_empty()
-        && table.hosts.iter().all(|host| host.state == "up")
-        && table.map.health == "healthy"
+        && report.hosts.iter().all(|host| host.state == HostState::Up)
+        && report.map.health == GroupHealth::Healthy
         && !table.partitions.iter().any(PartitionRow::has_problem);
     select(
         &mut table.partitions,

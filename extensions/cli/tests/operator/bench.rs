@@ -8,8 +8,8 @@ use quorate::config::ClientListenerConfig;
 use quorate::{NodeConfig, Raft};
 use tests::sum::Sum;
 use tests::wait::eventually;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::net::TcpListener;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -67,9 +67,12 @@ async fn bench_writes_count_towards_snapshots_of_every_member() {
     nodes[0].propose(1).await.unwrap();
     let access =
         ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-    let listener =
-        ClientListenerConfig::default().open_with_access("127.0.0.1:0", nodes[0].clone(), access);
-    let listener = listener.await.unwrap();
+    let listener = ClientListenerConfig::default().serve(
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        nodes[0].clone(),
+        access,
+    );
+    let listener = listener.unwrap();
     let (before, _) = nodes[0].propose_indexed(1).await.unwrap();
     let arguments = format!("{BENCH} --only writes --rates 40 --size 100000");
     json_output(&listener.local_addr().to_string(), &arguments).await;
@@ -83,9 +86,12 @@ async fn bench_writes_count_towards_snapshots_of_every_member() {
 async fn bench_without_admin_permission_measures_only_reads() {
     let nodes = cluster().await;
     let access = ClientAccess::default().secret(Permission::Write, Secret::new(SECRET).unwrap());
-    let listener =
-        ClientListenerConfig::default().open_with_access("127.0.0.1:0", nodes[0].0.clone(), access);
-    let listener = listener.await.unwrap();
+    let listener = ClientListenerConfig::default().serve(
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        nodes[0].0.clone(),
+        access,
+    );
+    let listener = listener.unwrap();
     let address = listener.local_addr().to_string();
     let (code, refused) = quorate(&address, &format!("{BENCH} --rates 20")).await;
     assert!(
@@ -159,40 +165,4 @@ async fn bench_interrupted_prints_finished_steps() {
         "{text}"
     );
     assert!(bench.wait().await.unwrap().success());
-}
-
-/// Relays connections to `node`, and closes a connection at the admin call of a no-op read, as a
-/// node that does not know the call does.
-async fn relay_like_old_node(relay: TcpListener, node: String) {
-    /// The end of the frame: an admin call, its number, no node, and no further bytes.
-    const NOOP_READ: [u8; 11] = [4, 16, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    loop {
-        let (mut from_client, mut to_client) = relay.accept().await.unwrap().0.into_split();
-        let (mut from_node, mut to_node) = TcpStream::connect(&node).await.unwrap().into_split();
-        tokio::spawn(async move { tokio::io::copy(&mut from_node, &mut to_client).await });
-        tokio::spawn(async move {
-            let mut bytes = Vec::new();
-            while from_client.read_buf(&mut bytes).await.unwrap_or(0) > 0
-                && !bytes.ends_with(&NOOP_READ)
-            {
-                to_node
-                    .write_all(&std::mem::take(&mut bytes))
-                    .await
-                    .unwrap();
-            }
-        });
-    }
-}
-
-#[tokio::test]
-async fn bench_against_old_node_asks_for_upgrade() {
-    let nodes = cluster().await;
-    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = relay.local_addr().unwrap().to_string();
-    tokio::spawn(relay_like_old_node(relay, endpoints(&nodes[..1])));
-    let (code, refused) = quorate(&address, BENCH).await;
-    assert!(
-        code == 1 && refused.contains("upgrade that node"),
-        "{refused}"
-    );
 }

@@ -14,6 +14,7 @@ use quorate::{
 use serde::{Deserialize, Serialize};
 use tests::ClusterSetup;
 use tests::jobs::{Command, DiskJobs, Probe};
+use tokio::net::TcpListener;
 
 use crate::{SECRET, quorate, run_until};
 
@@ -49,9 +50,12 @@ async fn listen<S: Queryable>(nodes: &[Node<S>]) -> (Vec<ClientListener>, String
     for node in nodes {
         let access =
             ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-        let listener =
-            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
-        listeners.push(listener.await.unwrap());
+        let listener = ClientListenerConfig::default().serve(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            node.clone(),
+            access,
+        );
+        listeners.push(listener.unwrap());
     }
     let first = listeners[0].local_addr().to_string();
     run_until(&first, "wait", "No problems.").await;
@@ -120,8 +124,12 @@ async fn compare_names_replica_that_differs_and_member_that_is_down() {
     let stranger = ClusterSetup::<Raft>::new("counts", [2]).start_node(2, Counts::default());
     let access =
         ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-    let listener = ClientListenerConfig::default().open_with_access(address, stranger, access);
-    let _listener = listener.await.unwrap();
+    let listener = ClientListenerConfig::default().serve(
+        TcpListener::bind(address).await.unwrap(),
+        stranger,
+        access,
+    );
+    let _listener = listener.unwrap();
     let (code, output) = quorate(&endpoint, "compare").await;
     assert!(
         code == 1 && output.contains("belongs to another cluster"),

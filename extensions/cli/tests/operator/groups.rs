@@ -8,6 +8,7 @@ use serde_json::{Value, from_str, json};
 use tests::ClusterSetup;
 use tests::sum::Sum;
 use tests::wait::eventually;
+use tokio::net::TcpListener;
 
 use crate::json::{json_error, json_output};
 use crate::{SECRET, cluster, endpoints, quorate, run_until};
@@ -35,8 +36,11 @@ async fn machines(setup: &ClusterSetup<Raft, SharedFileLog, Tcp>) -> (Vec<Machin
             ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
         let access = access.anonymous(Permission::Write);
         let listener = ClientListenerConfig::default()
-            .open_on_host("127.0.0.1:0", &host, access)
-            .await
+            .serve_host(
+                TcpListener::bind("127.0.0.1:0").await.unwrap(),
+                &host,
+                access,
+            )
             .unwrap();
         let replicas = [0, 7, 8].map(|group| {
             host.group(group, [1, 2, 3], Sum::default())

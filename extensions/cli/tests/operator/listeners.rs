@@ -12,6 +12,7 @@ use quorate::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tempfile::NamedTempFile;
 use tests::sum::Sum;
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tracing::subscriber::{DefaultGuard, set_default};
 
@@ -81,8 +82,11 @@ async fn public_listener_without_authentication_warns_at_every_start() {
         let before = warnings();
         let config = ClientListenerConfig::default();
         let clients = config
-            .open_with_access(address, node.clone(), access.clone())
-            .await
+            .serve(
+                TcpListener::bind(address).await.unwrap(),
+                node.clone(),
+                access.clone(),
+            )
             .unwrap();
         let between = warnings();
         let operators = RestoreListener::open(address, "counters", access.clone())
@@ -190,4 +194,20 @@ async fn panicking_request_is_rejected_and_logged_and_listener_continues() {
         );
         assert!(matches!(ask("nowhere").await, Ok(ClientReply::Query(_))));
     }
+}
+
+#[tokio::test]
+async fn wait_on_port_of_node_without_quorum_times_out_with_cause() {
+    let nodes = crate::cluster().await;
+    for (node, _) in &nodes[1..] {
+        node.shutdown().await;
+    }
+    let endpoint = crate::endpoints(&nodes[..1]);
+    let cause = "timed out: the cluster does not serve: ";
+    assert_eq!(
+        crate::run_until(&endpoint, "wait --timeout 1", cause)
+            .await
+            .0,
+        1
+    );
 }

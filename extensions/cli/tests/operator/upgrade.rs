@@ -7,6 +7,7 @@ use quorate::{ClientListener, Host, Node, NodeConfig, Raft};
 use serde_json::json;
 use tests::ClusterSetup;
 use tests::jobs::{Command, Jobs};
+use tokio::net::TcpListener;
 
 use crate::json::json_output;
 use crate::{SECRET, quorate, run_until};
@@ -24,8 +25,11 @@ async fn start(setup: &ClusterSetup<Raft, SharedFileLog>, id: u64, versions: [u3
     let access =
         ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let listener = ClientListenerConfig::default()
-        .open_on_host("127.0.0.1:0", &host, access)
-        .await
+        .serve_host(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            &host,
+            access,
+        )
         .unwrap();
     let replicas = std::array::from_fn(|at| {
         let jobs = Jobs {

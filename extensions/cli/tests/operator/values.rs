@@ -13,7 +13,7 @@ async fn empty_variables_and_windows_line_endings_are_ignored() {
         nodes[0].1.local_addr().port(),
         nodes[1].1.local_addr()
     );
-    for (variable, flags) in [(ports.as_str(), &[][..]), ("", &["--endpoints", &ports])] {
+    for (variable, flags) in [(ports.as_str(), &[][..]), ("", &["--endpoint", &ports])] {
         let (mut command, secret) = operator_command(QUORATE, variable);
         let mut secret_file = OsString::from(secret.path());
         secret_file.push("\r");

@@ -9,6 +9,7 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use credentials::{ByteStream, Socket};
 use quorate::NodeId;
 use quorate::client::{ClientAccess, Permission};
+use quorate::internal::HttpAccess;
 use status_page::internal::{has_allowed_host, parse_authorization};
 
 use super::PORT;
@@ -16,7 +17,7 @@ use super::error::GatewayError;
 
 /// The access policy of a gateway.
 pub(super) struct Access {
-    policy: ClientAccess,
+    policy: HttpAccess,
     /// The allowed host names, in addition to `localhost`.
     hosts: Vec<String>,
 }
@@ -33,7 +34,7 @@ pub(super) struct Caller {
 impl Access {
     pub(super) fn new(policy: ClientAccess, hosts: Vec<String>) -> Self {
         Self {
-            policy: policy.for_port(PORT),
+            policy: HttpAccess::new(policy, PORT),
             hosts,
         }
     }
@@ -43,7 +44,7 @@ impl Access {
         if address.ip().to_canonical().is_loopback() {
             return;
         }
-        if self.policy.is_open_to(Permission::Write) {
+        if self.policy.shared().is_open_to(Permission::Write) {
             tracing::warn!(
                 node = node.0,
                 "the gateway at {address} needs neither secret nor certificate: any host that reaches it can write; {}",
@@ -64,7 +65,7 @@ impl Access {
         stream: ByteStream,
     ) -> io::Result<(Socket<ByteStream>, Caller)> {
         let address = stream.remote_addr();
-        let (socket, permission) = self.policy.secure_http(stream).await?;
+        let (socket, permission) = self.policy.secure(stream).await?;
         let caller = Caller {
             address,
             has_tls: matches!(socket, Socket::Tls(_)),
@@ -91,7 +92,8 @@ impl Access {
             return refuse(StatusCode::BAD_REQUEST, "no_tls", cause, "use https://");
         }
         // A web page can point its own name at this port. A certificate or a secret defeats that.
-        let is_unprotected = !self.policy.has_tls() && self.policy.is_open_to(Permission::Read);
+        let is_unprotected =
+            !self.policy.has_tls() && self.policy.shared().is_open_to(Permission::Read);
         if is_unprotected && !has_allowed_host(request, &self.hosts) {
             return refuse(
                 StatusCode::MISDIRECTED_REQUEST,
@@ -108,7 +110,7 @@ impl Access {
                 "serve the page from the same origin, or send the request from a server",
             );
         }
-        let credential = self.policy.credential_for(required);
+        let credential = self.policy.shared().credential_for(required);
         let unauthorized = |code, cause| {
             let remedy =
                 format!("use {credential}; a secret goes into `Authorization: Bearer SECRET`");

@@ -107,8 +107,10 @@ impl<S: Queryable> Member<S> {
         } = setup;
         if let Some(address) = &options.client_listen {
             let config = configs.client_port;
-            let clients = config.open_with_access(address, self.node.clone(), access);
-            self._clients = Some(clients.await.map_err(|error| {
+            let clients = tokio::net::TcpListener::bind(address).await;
+            let clients =
+                clients.and_then(|socket| config.serve(socket, self.node.clone(), access));
+            self._clients = Some(clients.map_err(|error| {
                 Explanation::new(format!("cannot accept clients on {address}: {error}"))
                     .with_remedy("name a free address of this machine with --client-listen")
             })?);

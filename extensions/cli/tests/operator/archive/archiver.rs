@@ -19,8 +19,7 @@ use tests::proxy::{Fault, Wire};
 use tests::small_disk::SmallDisk;
 use tests::sum::{Sum, read_sum};
 use tests::wait::eventually;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
 use super::{Running, admin, assert_restores, checked, listen, write};
 use crate::files::ANY_PORT;
@@ -267,8 +266,12 @@ async fn group_of_host_is_archived_and_still_quiesces() {
     let directory = setup.directory("archive");
     let host = setup.start_host(1);
     let access = ClientAccess::default().anonymous(Permission::Administer);
-    let listener = ClientListenerConfig::default().open_on_host(ANY_PORT, &host, access);
-    let listener = listener.await.unwrap();
+    let listener = ClientListenerConfig::default().serve_host(
+        TcpListener::bind(ANY_PORT).await.unwrap(),
+        &host,
+        access,
+    );
+    let listener = listener.unwrap();
     let node = host.group(7, [1], Sum::default()).start().unwrap();
     listener.add_group(node.clone()).unwrap();
     let admin = AdminClient::remote("", [listener.local_addr().to_string()], None).in_group(7);
@@ -302,31 +305,8 @@ async fn full_disk_keeps_its_reserve_and_archive_continues_later() {
     assert_restores(&directory, &[last]).await;
 }
 
-/// Forwards a connection to `member`, and closes it at an admin call of an archiver, as an older
-/// member does.
-async fn act_as_old_member(mut client: TcpStream, member: String) -> std::io::Result<()> {
-    let mut member = TcpStream::connect(member).await?;
-    let (mut calls, mut to_client) = client.split();
-    let (mut replies, mut to_member) = member.split();
-    let forward_calls = async {
-        let mut frame = [0; 1024];
-        loop {
-            let len = calls.read(&mut frame).await?;
-            // The kind of the frame and the kind of the call follow the header and the number.
-            if len == 0 || matches!(frame[..len].get(16..20), Some([4, 21..=23, 0, 0])) {
-                return Ok(());
-            }
-            to_member.write_all(&frame[..len]).await?;
-        }
-    };
-    tokio::select! {
-        ended = forward_calls => ended,
-        ended = copy(&mut replies, &mut to_client) => ended.map(drop),
-    }
-}
-
 #[tokio::test]
-async fn refusals_name_permission_old_member_and_lock() {
+async fn refusals_name_permission_and_lock() {
     let setup = ClusterSetup::<Raft>::new("sums", [1]);
     let directory = setup.directory("archive");
     let nodes = [setup.start_node(1, Sum::default())];
@@ -336,20 +316,6 @@ async fn refusals_name_permission_old_member_and_lock() {
     let refused = Running::with(&directory, writer, config()).await;
     let error = refused.error().await;
     assert!(error.to_string().contains("administer"), "{error}");
-
-    let old = TcpListener::bind(ANY_PORT).await.unwrap();
-    let old_address = [old.local_addr().unwrap().to_string()];
-    let member = addresses[0].clone();
-    tokio::spawn(async move {
-        while let Ok((client, _)) = old.accept().await {
-            tokio::spawn(act_as_old_member(client, member.clone()));
-        }
-    });
-    let error = Running::start(&directory, &old_address).await.error().await;
-    assert!(
-        error.to_string().contains("before version 0.1.3"),
-        "{error}"
-    );
 
     let _first = Running::start(&directory, &addresses).await;
     let second = Archiver::open(&directory, admin(&addresses), config()).await;

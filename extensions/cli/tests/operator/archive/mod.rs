@@ -18,6 +18,7 @@ use quorate::offline::{NewMember, Until, restore_until};
 use quorate::{ClientListener, Node, NodeId, Queryable, Raft, StateMachine};
 use tests::sum::Sum;
 use tests::wait::eventually;
+use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -32,8 +33,12 @@ pub(crate) async fn listen<S: Queryable>(nodes: &[Node<S>]) -> (Vec<ClientListen
             .secret(Permission::Administer, Secret::new(SECRET).unwrap())
             .anonymous(Permission::Write);
         let config = ClientListenerConfig::default();
-        let listener = config.open_with_access(ANY_PORT, node.clone(), access);
-        listeners.push(listener.await.unwrap());
+        let listener = config.serve(
+            TcpListener::bind(ANY_PORT).await.unwrap(),
+            node.clone(),
+            access,
+        );
+        listeners.push(listener.unwrap());
     }
     let address = |listener: &ClientListener| listener.local_addr().to_string();
     let addresses = listeners.iter().map(address).collect();

@@ -16,6 +16,7 @@ use quorate::engine::{DefaultEngine, Engine};
 use quorate::{ClientListener, FileLog, Node, NodeConfig, Tcp};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::net::TcpListener;
 
 use self::machines::{in_memory, on_disk};
 use crate::commands::{run, subcommands};
@@ -119,9 +120,12 @@ impl Shell {
             .transport(Tcp::bind(1, &[(1, "127.0.0.1:0")]).await.unwrap());
         let node = builder.start_async().await.unwrap();
         let access = ClientAccess::default().anonymous(Permission::Administer);
-        let listener =
-            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
-        let listener = listener.await.unwrap();
+        let listener = ClientListenerConfig::default().serve(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            node.clone(),
+            access,
+        );
+        let listener = listener.unwrap();
         tests::wait::eventually("a cluster ID", async || node.cluster_id()).await;
         self.endpoint = Some(listener.local_addr().to_string());
         Member { node, listener }

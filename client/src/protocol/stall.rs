@@ -1,7 +1,7 @@
 //! [`Stall`]: the error `Lagging`, as a `NoLeader` with a reserved text.
 
-/// The text of a `Lagging`. Clients before version 0.1.2 retry such an error like any `NoLeader`,
-/// and show the text as its reason.
+/// The text that distinguishes a `Lagging` from a `NoLeader`, which has the same error code. Clients
+/// and members of 0.1.3 send and compare this text.
 const LAGGING: &str = "the member's state machine is behind its log";
 
 /// The two errors that share an error code. With both, the request has timed out without effect.
