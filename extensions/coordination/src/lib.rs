@@ -58,7 +58,6 @@ mod key_range;
 mod key_value;
 mod lease;
 mod lease_id;
-mod legacy;
 mod lock;
 mod observer;
 mod queue;

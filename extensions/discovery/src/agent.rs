@@ -118,7 +118,7 @@ impl Agent {
             gossip: Gossip::new(
                 me,
                 Profile {
-                    origin: state.origin.0.unwrap_or_default(),
+                    origin: state.origin.unwrap_or_default(),
                     ..profile
                 },
                 rng.random(),
@@ -581,11 +581,11 @@ impl Agent {
 
     /// Returns the ID and the age of this machine's cluster, as far as they are known.
     fn origin(&self) -> Origin {
-        self.state.origin.0.unwrap_or_default()
+        self.state.origin.unwrap_or_default()
     }
 
     fn set_origin(&mut self, origin: Origin) {
-        self.state.origin.0 = Some(origin);
+        self.state.origin = Some(origin);
         self.gossip
             .update_profile(|profile| profile.origin = origin);
     }

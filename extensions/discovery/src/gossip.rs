@@ -22,7 +22,6 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
-use crate::appended::Appended;
 use crate::machine::{Machine, MachineId};
 use crate::profile::{Profile, ProfileMessage, VersionedProfile};
 use crate::records::{MACHINES_MAX, Record, Records};
@@ -36,9 +35,12 @@ pub(crate) enum GossipMessage {
     /// A SWIM message in foca's encoding.
     Swim(Vec<u8>),
     /// A digest of the versions of the records that the sender disseminates. A receiver with a
-    /// different digest responds with `Versions`. The message also carries profiles, because
-    /// version 0.1.1 would log a warning about any new kind of message.
-    Digest(u32, Appended<ProfileMessage>),
+    /// different digest responds with `Versions`. A message with a profile only carries that
+    /// profile.
+    Digest(
+        u32,
+        #[serde(with = "crate::format::appended")] Option<ProfileMessage>,
+    ),
     /// The sender's version vector. The receiver sends the records that the sender lacks. Unless
     /// `is_response` is set, a receiver that lacks records also responds with its own vector.
     Versions {
@@ -198,12 +200,12 @@ impl Gossip {
         let profile = Profile::clone(&self.profile);
         GossipMessage::Digest(
             self.digest(),
-            Appended(Some(ProfileMessage {
+            Some(ProfileMessage {
                 machine,
                 version,
                 is_request,
                 profile,
-            })),
+            }),
         )
     }
 
@@ -328,10 +330,8 @@ impl Gossip {
                 .collect();
             if !others.is_empty() {
                 let partner = others[self.rng.random_range(0..others.len())];
-                self.outbox.push((
-                    partner,
-                    GossipMessage::Digest(self.digest(), Appended(None)),
-                ));
+                self.outbox
+                    .push((partner, GossipMessage::Digest(self.digest(), None)));
             }
         }
     }
@@ -421,10 +421,10 @@ impl Gossip {
                     self.with_swim(|swim, runtime| swim.change_identity(renewed, runtime));
                 }
             }
-            GossipMessage::Digest(_, Appended(Some(message))) => {
+            GossipMessage::Digest(_, Some(message)) => {
                 self.receive_profile(from, message);
             }
-            GossipMessage::Digest(digest, Appended(None)) => {
+            GossipMessage::Digest(digest, None) => {
                 if digest != self.digest() {
                     self.outbox.push((from, self.versions(false)));
                 }

@@ -47,7 +47,6 @@
 
 mod addresses;
 mod agent;
-mod appended;
 mod assignment;
 mod autopilot;
 mod bootstrap;
@@ -57,6 +56,7 @@ mod diagnosis;
 mod discovery;
 mod driver;
 mod error;
+mod format;
 mod gauges;
 mod gossip;
 mod machine;

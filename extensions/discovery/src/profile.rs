@@ -1,8 +1,7 @@
 //! [`Profile`]: the settings and intentions of a machine.
 //!
-//! A profile is not part of the machine's record, because machines of version 0.1.1 would relay the
-//! record without it. Each machine sends its profile directly, on request and whenever the profile
-//! changes.
+//! A profile is not part of the machine's record. Each machine sends its profile directly, on request
+//! and whenever the profile changes.
 //!
 //! A *record* is the state that a machine publishes about itself through gossip. A *standby* is a
 //! learner that has caught up, and so can take the vote of a voter. An *adopted* cluster is one
@@ -16,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::machine::MachineId;
 use crate::version_vector::Version;
 
-/// The settings and intentions of a machine. Machines of version 0.1.1 have no profile.
+/// The settings and intentions of a machine.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Profile {
     /// The number of machines that a bootstrap needs.

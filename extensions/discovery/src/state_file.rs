@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use durable::Access;
 use serde::{Deserialize, Serialize};
 
-use crate::appended::Appended;
 use crate::bootstrap::{InitialMembers, Vote};
 use crate::error::DiscoveryError;
+use crate::format::{decode, encode};
 use crate::machine::MachineId;
 use crate::profile::Origin;
 
@@ -33,7 +33,8 @@ pub(crate) struct State {
     /// The last known address of each member.
     pub(crate) peers: Vec<(u64, String)>,
     /// The identity and the age of the machine's cluster.
-    pub(crate) origin: Appended<Origin>,
+    #[serde(with = "crate::format::appended")]
+    pub(crate) origin: Option<Origin>,
 }
 
 impl State {
@@ -63,8 +64,6 @@ impl State {
     }
 }
 
-/// The file header: the magic `QDISC` and a version byte. A CRC32C of the body follows.
-const HEADER: &[u8; 6] = b"QDISC\x01";
 const NAME: &str = "discovery";
 
 /// The path of the state file, and the users who may access it.
@@ -103,12 +102,9 @@ impl StateFile {
 
     /// Replaces the file atomically, and returns once `state` is durable.
     pub(crate) fn save(&self, state: &State) -> io::Result<()> {
-        let body = postcard::to_stdvec(state).map_err(io::Error::other)?;
+        let content = encode(state).map_err(io::Error::other)?;
         // The log shares the directory, and deletes all files `*.new` when it opens.
         let temporary_path = self.path.with_extension("tmp");
-        let mut content = HEADER.to_vec();
-        content.extend(crc32c::crc32c(&body).to_le_bytes());
-        content.extend(body);
         Ok(durable::replace_file(
             &self.path,
             &temporary_path,
@@ -116,14 +112,6 @@ impl StateFile {
             self.access,
         )?)
     }
-}
-
-fn decode(bytes: &[u8]) -> Option<State> {
-    let (checksum, body) = bytes.strip_prefix(HEADER)?.split_first_chunk::<4>()?;
-    if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
-        return None;
-    }
-    postcard::from_bytes(body).ok()
 }
 
 fn damage_message(path: &Path) -> String {
@@ -199,20 +187,6 @@ mod tests {
         assert_eq!(StateFile::open(&directory, true).unwrap().1, Some(state));
 
         let whole = fs::read(directory.join(NAME)).unwrap();
-        for at in 0..whole.len() {
-            let mut flipped = whole.clone();
-            flipped[at] ^= 1;
-            assert_eq!(decode(&flipped), None, "byte {at}");
-            assert_eq!(decode(&whole[..at]), None, "{at} bytes");
-        }
-        // Corruption with a valid checksum must not cause a panic.
-        for at in HEADER.len() + 4..whole.len() {
-            for byte in 0..=u8::MAX {
-                let mut body = whole[HEADER.len() + 4..].to_vec();
-                body[at - HEADER.len() - 4] = byte;
-                let _ = decode(&[HEADER, &crc32c::crc32c(&body).to_le_bytes()[..], &body].concat());
-            }
-        }
         fs::write(directory.join(NAME), &whole[1..]).unwrap();
         assert!(
             StateFile::open(&directory, true)

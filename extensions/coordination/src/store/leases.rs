@@ -29,8 +29,22 @@ use consensus_api::LogTime;
 use imbl::{OrdMap, OrdSet};
 
 use crate::lease_id::LeaseId;
-use crate::legacy::TimeSource;
 use crate::mutation::mutated;
+
+/// The time that advances the lease clock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TimeSource {
+    /// Log time, which was this at the last applied entry.
+    Log(LogTime),
+    /// The waits that members have measured on their monotonic clocks.
+    Monotonic,
+}
+
+impl Default for TimeSource {
+    fn default() -> Self {
+        Self::Log(LogTime::ZERO)
+    }
+}
 
 /// Maximum advance of the lease clock per log entry, in milliseconds.
 pub(crate) const STEP_MAX_MS: u64 = 1000;

@@ -5,11 +5,11 @@
 //! until they are compacted.
 
 pub(crate) mod export;
+mod format;
 pub(crate) mod import;
 pub(crate) mod lease_timer;
 pub(crate) mod leases;
 mod plan;
-mod snapshot;
 #[cfg(test)]
 mod tests;
 mod write_txn;
@@ -24,9 +24,9 @@ use crate::contents::Contents;
 use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
 use crate::size::{EVENT_BYTES, LEASE_BYTES};
+pub use crate::store::format::StoreSnapshot;
 use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 use crate::store::plan::{Plan, ReadLimits};
-pub use crate::store::snapshot::StoreSnapshot;
 use crate::store::write_txn::WriteTxn;
 use crate::transaction::limits::OPERATIONS_MAX;
 use crate::transaction::{Transaction, TransactionAnswer};
@@ -113,7 +113,7 @@ impl StateMachine for Store {
         self.leases = Leases::default();
         *self = Self {
             watches,
-            ..snapshot::read(from, next_serial)?
+            ..format::read(from, next_serial)?
         };
         self.watches.reset(&self.contents);
         Ok(())
@@ -137,7 +137,7 @@ impl StateMachine for Store {
     }
 
     fn proofread(_version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-        snapshot::read(from, 0).map(drop)
+        format::read(from, 0).map(drop)
     }
 
     fn digest(&self) -> Option<u64> {

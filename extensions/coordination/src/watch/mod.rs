@@ -151,8 +151,10 @@ impl Watch {
 
     /// Polls for the next changes without copying their events. [`progress`](Self::progress) counts
     /// the returned changes as delivered.
-    #[doc(hidden)]
-    pub fn poll_unread(&mut self, cx: &mut Context<'_>) -> Poll<Result<UnreadChanges, Refusal>> {
+    pub(crate) fn poll_unread(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<UnreadChanges, Refusal>> {
         self.inbox.waker.register(cx.waker());
         loop {
             let changed: Vec<_> = {

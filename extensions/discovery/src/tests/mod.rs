@@ -5,7 +5,6 @@ mod false_gossip;
 mod fuzz;
 mod log;
 mod network;
-mod released;
 mod simulated;
 mod two_clusters;
 mod voters;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use consensus_api::internal::lock;
-use coordination::internal::UnreadChanges;
+use coordination::internal::{UnreadChanges, poll_unread};
 use coordination::{Event, KeyRange, Refusal, Revision, Watch};
 use futures::future::{AbortHandle, Abortable, Pending, abortable, pending};
 use futures::{FutureExt, Stream};
@@ -152,7 +152,7 @@ impl Stream for Feed {
         let mut source = lock(&this.source);
         let mut conversion = match source.conversion.take() {
             Some(conversion) => conversion,
-            None => match ready!(source.watch.poll_unread(cx)) {
+            None => match ready!(poll_unread(&mut source.watch, cx)) {
                 Ok(unread) => Conversion {
                     // Report the store's revision only if no changes are pending: a client may
                     // resume after the last revision that it received.

@@ -15,22 +15,22 @@
 //! values are gone. Such a snapshot starts with "QRCOORD2". A delete may then name a missing key,
 //! and a put may start with `3: u8  create  version: u64`, followed by the usual fields.
 //!
-//! The *lease clock* is the replicated clock by which leases expire.
+//! `tests/released/data/0896e3d/coordination.tar.xz` is the fixture of the oldest release.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Failure, Snapshot};
+use consensus_api::{Failure, LogTime, Snapshot};
 
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
-use crate::legacy::TimeSource;
 use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::store::Store;
 use crate::store::import::is_consistent;
+use crate::store::leases::TimeSource;
 
 const MAGIC: &[u8; 8] = b"QRCOORD1";
 /// The magic of a snapshot whose oldest revision changes keys without known previous values.
@@ -43,6 +43,8 @@ const DELETE: u8 = 2;
 const PUT_VERBATIM: u8 = 3;
 /// Tag that ends a list.
 const END: u8 = 0;
+/// The field `time` of a lease clock that uses monotonic time. No entry has a later log time.
+const MONOTONIC: u64 = u64::MAX;
 /// Maximum allocation for a key or value before its bytes are read.
 const RESERVED_BYTES_MAX: usize = 64 << 10;
 
@@ -64,7 +66,7 @@ impl Snapshot for StoreSnapshot {
             [
                 contents.revision().0,
                 contents.compacted().0,
-                leases.source.encode(),
+                encode_time(leases.source),
                 leases.clock_ms,
             ],
         )?;
@@ -103,6 +105,21 @@ impl Snapshot for StoreSnapshot {
         }
         out.write_all(&[END])?;
         out.flush()
+    }
+}
+
+const fn encode_time(source: TimeSource) -> u64 {
+    match source {
+        TimeSource::Log(time) => time.0,
+        TimeSource::Monotonic => MONOTONIC,
+    }
+}
+
+const fn decode_time(time: u64) -> TimeSource {
+    if time == MONOTONIC {
+        TimeSource::Monotonic
+    } else {
+        TimeSource::Log(LogTime(time))
     }
 }
 
@@ -147,7 +164,7 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
     let [revision, compacted, time, clock_ms] = read_numbers(from)?;
     let revision = Revision(revision);
     let compacted = Revision(compacted);
-    leases.source = TimeSource::decode(time);
+    leases.source = decode_time(time);
     leases.clock_ms = clock_ms;
     leases.next_serial = first_serial;
     while read_tag(from)? != END {
@@ -264,4 +281,20 @@ fn read_bytes(from: &mut impl Read, length: u32) -> io::Result<Bytes> {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     Ok(bytes.into_boxed_slice().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_source_matches_golden_values() {
+        for (source, time) in [
+            (TimeSource::Log(LogTime(7)), 7),
+            (TimeSource::Monotonic, 0xffff_ffff_ffff_ffff),
+        ] {
+            assert_eq!(encode_time(source), time);
+            assert_eq!(decode_time(time), source);
+        }
+    }
 }
