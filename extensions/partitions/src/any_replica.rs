@@ -12,7 +12,7 @@ use consensus_api::{GroupId, NodeId};
 use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::Map;
-use crate::retry::failure_kind;
+use crate::retry::{FailedAttempt, failure_kind};
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::timer::{sleep, unless};
@@ -27,7 +27,6 @@ impl Router {
     ) -> Result<T, Error> {
         let context = &*self.context;
         let deadline = context.after(context.config.request_deadline);
-        self.wait_for_upgrade(deadline).await?;
         let mut retry = Retry::new(
             safety,
             deadline,
@@ -62,7 +61,7 @@ impl Router {
         hosts.sort_by_cached_key(|host| (*host != context.id, context.rpc.is_suspected(*host)));
         let mut failures = Failures::new(RetrySafety::AtMostOnce);
         for host in hosts {
-            let call = self.call(
+            let call = self.attempt_call(
                 host,
                 request.clone(),
                 context.after(context.config.change_deadline),
@@ -72,11 +71,13 @@ impl Router {
             } else {
                 unless(self.wait_until_unreachable(host, group), call).await
             };
-            match outcome
-                .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
-            {
+            let silent = || {
+                let error = Error::unavailable(format!("host {host} does not respond"));
+                Err(FailedAttempt::without_response(error))
+            };
+            match outcome.unwrap_or_else(silent) {
                 Ok(output) => return Ok((host, output)),
-                Err(error) => failures.record(failure_kind(&error), error)?,
+                Err(FailedAttempt { kind, error }) => failures.record(kind, error)?,
             }
         }
         Err(failures

@@ -235,13 +235,6 @@ impl HostContext {
         ignore_poison(self.replicas.read()).get(&group).cloned()
     }
 
-    /// Returns true once every host runs this program or a later program. The result never changes
-    /// back, and an older program can no longer join or restart. Only then may a group receive a
-    /// command, or write a snapshot format, that release 0.1.1 cannot read.
-    pub(crate) fn is_upgraded(&self) -> bool {
-        self.latest.is_upgraded()
-    }
-
     pub(crate) fn replicas_mut(&self) -> RwLockWriteGuard<'_, Replicas> {
         ignore_poison(self.replicas.write())
     }

@@ -154,7 +154,9 @@ impl<S: Partition> PartitionType for Typed<S> {
 
 async fn route<R: Request>(router: &Router, request: Bytes) -> Result<Bytes, Error> {
     encoded(
-        &router.route::<R>(Sender::RemoteClient, request).await?,
+        &router
+            .route::<R>(Sender::RemoteClient, request, Time::MAX)
+            .await?,
         R::IS_COMMAND,
     )
 }
@@ -240,7 +242,6 @@ impl Deref for ShardHandle {
 }
 
 /// Lets [`Partitions`](crate::Partitions) serve operators without the type of its state machine.
-#[doc(hidden)]
 impl Partition for Erased {
     fn keys(_: &Self) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
         None::<&[u8]>

@@ -179,8 +179,10 @@ impl Gossip {
             ));
         }
         // A removed host gets no newer map, only refusals. A host that is merely behind stops
-        // refusing, unless it runs an old program.
-        let may_be_removed = self.has_logs && (context.is_upgraded() || !context.is_synced());
+        // refusing.
+        if !self.has_logs {
+            return None;
+        }
         let refuses = |connection: &PeerConnection| {
             map.has_host(connection.peer)
                 && connection
@@ -189,9 +191,6 @@ impl Gossip {
                     .is_some_and(|refusal| refusal.kind == PeerRefusalKind::UnknownPeer)
         };
         let refusing = (self.connections)().into_iter().find(refuses)?.peer;
-        if !may_be_removed {
-            return None;
-        }
         Some(format!(
             "host {refusing} does not know it; if it was removed, stop it, and empty its data directory before you add it again"
         ))

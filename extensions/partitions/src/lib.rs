@@ -19,7 +19,8 @@
 //! | `directories` | The databases of partitions on disk. |
 //! | `export`, `import` | The image of a partition, for backups. |
 //! | `admin` | The requests of operators, in the same process or on the client port. |
-//! | [`backup`] | The format of a backup, and the steps of a restore. |
+//! | [`backup`] | The steps of a backup and of a restore. |
+//! | `format` | The stored formats of shards and backups. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
 //! | `map_manager`, `gossip` | Running this host's replica of the map, and fetching maps from other hosts. |
 //! | `reconciler` | Executing the steps of splits and moves. |
@@ -50,6 +51,7 @@ mod disk_partition;
 mod erased;
 mod error;
 mod export;
+mod format;
 mod gossip;
 mod handle;
 mod host_disk;

@@ -23,10 +23,9 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::layout::Layout;
-use crate::map::machine::{LatestMap, MapMachine, UPGRADED_VERSION, VERSION};
+use crate::map::machine::{LatestMap, MapMachine, RECOVERY_VERSION, VERSION};
 use crate::map::zones::Zones;
 use crate::rpc::identity::IdentityCheck;
-use crate::rpc::message::Incarnation;
 use crate::timer::{sleep, unless};
 
 /// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map
@@ -110,11 +109,11 @@ impl MapManager {
             (None, Some(layout)) if generation == 0 => layout.map_voters().to_vec(),
             (None, _) => Vec::new(),
         };
-        // The only voter agrees on its version at once, which would exclude the hosts that still
-        // run release 0.1.2.
-        let is_amid_upgrade = first_map.is_some() && self.identity.required().is_none();
-        let version = if is_amid_upgrade {
-            UPGRADED_VERSION
+        // The only voter agrees on its version at once, and its frames then have a lineage. Unless
+        // all hosts are known to have that lineage, they could drop those frames.
+        let may_lack_lineage = first_map.is_some() && self.identity.required().is_none();
+        let version = if may_lack_lineage {
+            RECOVERY_VERSION
         } else {
             VERSION
         };
@@ -309,7 +308,6 @@ impl MapManager {
                 "the partitioning scheme of this host differs from the map's; the map's scheme is used"
             );
         }
-        context.rpc.set_recorded_incarnation(Incarnation(entry.0));
         context.set_synced(self.generation);
         // The log that was replaced last stays, so that an operator can examine a recovery that was
         // a mistake.
@@ -348,7 +346,6 @@ async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Re
 
 /// Returns true if `group` names the log of a recovered map. Hosts serve the newest of these logs
 /// as group 0.
-#[doc(hidden)]
 pub const fn is_log_of_recovered_map(group: GroupId) -> bool {
     group.0 > LOG_BASE && group.0 - LOG_BASE <= Map::GENERATIONS_MAX
 }

@@ -39,8 +39,7 @@ use crate::key::Key;
 )]
 pub trait Partition: Queryable + Sized {
     /// True for the state machine of a table, whose transactions span partitions. A backup of its
-    /// single partitions would be inconsistent.
-    #[doc(hidden)]
+    /// single partitions would be inconsistent. Only `quorate-transactions` sets it.
     const IS_TABLE: bool = false;
 
     /// Returns the keys of a command: one key, or several keys of the same partition.
@@ -59,14 +58,12 @@ pub trait Partition: Queryable + Sized {
 
     /// Returns the reasons why the state machine refuses requests at `now`. Called like
     /// [`stuck_locks`](Self::stuck_locks).
-    #[doc(hidden)]
     fn impediments(&self, _now: LogTime) -> Vec<Impediment> {
         Vec::new()
     }
 
-    /// Returns true if `command` is background work of quorate, which clients must not starve. Such
+    /// Returns true if `command` is background work of the service, which clients must not starve. Such
     /// a command takes no request budget, and may overtake other commands.
-    #[doc(hidden)]
     fn is_internal(_command: &Self::Command) -> bool {
         false
     }

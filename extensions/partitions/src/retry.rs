@@ -35,6 +35,43 @@ pub(crate) const fn remote_failure_kind(error: &Error) -> FailureKind {
     }
 }
 
+/// The error of an attempt. The kind distinguishes the causes of [`Error::Unavailable`], so that a
+/// host that does not respond hides no cause that another attempt has reported.
+pub(crate) struct FailedAttempt {
+    pub(crate) kind: FailureKind,
+    pub(crate) error: Error,
+}
+
+impl FailedAttempt {
+    /// Classifies an error that no replica has reported, such as a timeout.
+    pub(crate) const fn without_response(error: Error) -> Self {
+        let kind = match failure_kind(&error) {
+            FailureKind::Unavailable => FailureKind::Unreachable,
+            kind => kind,
+        };
+        Self { kind, error }
+    }
+
+    /// Classifies the error that a remote client has received from a host.
+    pub(crate) const fn of_remote_host(error: Error) -> Self {
+        let kind = remote_failure_kind(&error);
+        Self { kind, error }
+    }
+}
+
+impl From<Error> for FailedAttempt {
+    fn from(error: Error) -> Self {
+        let kind = failure_kind(&error);
+        Self { kind, error }
+    }
+}
+
+impl From<FailedAttempt> for Error {
+    fn from(failed: FailedAttempt) -> Self {
+        failed.error
+    }
+}
+
 /// Returns the cause of an error, without the statement about its effect.
 pub(crate) fn reason_of(error: Error) -> String {
     match error {

@@ -46,7 +46,7 @@ impl Procedure for CheckRoom {
 
 impl CheckRoom {
     /// Fails with [`Error::Refused`] if a host of `group` has no room. A host that does not
-    /// respond, or that runs an earlier release, delays nothing for long and refuses nothing.
+    /// respond delays nothing for long and refuses nothing.
     pub(crate) async fn on_hosts_of(self, router: &Router, group: GroupId) -> Result<(), Error> {
         let context = &*router.context;
         let map = context.latest.get();

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::internal::lock;
-use consensus_api::internal::{Backoff, Retry, RetrySafety};
+use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
 use consensus_api::{GroupId, NodeId, Payload, Time};
 use futures::future::{BoxFuture, join};
 use node::internal::INTERNAL_COMMAND;
@@ -24,7 +24,7 @@ use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
 use crate::mutation::mutated;
-use crate::retry::failure_kind;
+use crate::retry::FailedAttempt;
 use crate::routed::{EncodedStep, Request};
 use crate::rpc::Order;
 use crate::rpc::message::Kind;
@@ -38,7 +38,7 @@ use crate::timer::{sleep, unless};
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
 
 /// The result of sending a request to a group once.
-type Attempt<T> = Result<Reply<T>, Error>;
+type Attempt<T> = Result<Reply<T>, FailedAttempt>;
 
 /// The sender of a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,24 +69,33 @@ impl Router {
         }
     }
 
-    /// Executes the encoded request in the partition of its keys, with retries.
+    /// Executes the encoded request in the partition of its keys, with retries until the request
+    /// timeout, or until `deadline_max` if that is earlier.
     pub(crate) async fn route<R: Request>(
         &self,
         sender: Sender,
         bytes: Bytes,
+        deadline_max: Time,
     ) -> Result<R::Output, Error> {
         let context = &*self.context;
-        let deadline = context.after(context.config.request_deadline);
+        let deadline = deadline_max.min(context.after(context.config.request_deadline));
         let backoff = Backoff::new(BACKOFF_MIN, context.config.probe_timeout / 4);
         let mut retry = Retry::new(retry_safety(), deadline, backoff);
         loop {
             let map = context.known_map(deadline).await?;
-            let error = match self.attempt::<R>(sender, &map, &bytes, deadline).await {
+            let failed = match self.attempt::<R>(sender, &map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
-                Ok(_) => Error::unavailable("the partition is being bootstrapped or split"),
-                Err(error) => error,
+                Ok(_) => FailedAttempt::without_response(Error::unavailable(
+                    "the partition is being bootstrapped or split",
+                )),
+                Err(failed) => failed,
             };
-            let delay = retry.record(failure_kind(&error), error, context.clock.now())?;
+            // A remote client retries by itself. While this host retried, the client's attempt would
+            // time out without the cause.
+            if sender == Sender::RemoteClient && failed.kind == FailureKind::Unavailable {
+                return Err(failed.error);
+            }
+            let delay = retry.record(failed.kind, failed.error, context.clock.now())?;
             self.wait_for_newer(&map, delay, deadline).await?;
             retry.check_deadline(context.clock.now())?;
         }
@@ -98,8 +107,6 @@ impl Router {
     /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only
     /// this attempt. Returns the encoded [`OnceOutcome`](crate::shard::once::OnceOutcome).
     pub(crate) async fn propose_once(&self, id: RequestId, command: &[u8]) -> Result<Bytes, Error> {
-        self.wait_for_upgrade(self.context.after(self.context.config.request_deadline))
-            .await?;
         self.route_encoded(
             RequestKind::OnceCommand,
             once_bytes(id, command).map_err(Error::unreadable)?,
@@ -131,16 +138,6 @@ impl Router {
             .into_progress()
     }
 
-    /// Waits until all hosts can apply the commands that release 0.1.1 lacks.
-    pub(crate) async fn wait_for_upgrade(&self, deadline: Time) -> Result<(), Error> {
-        let upgraded = self
-            .context
-            .map_where(deadline, |_| self.context.is_upgraded())
-            .await?;
-        let reason = "the request needs a newer program on all hosts; upgrade every host, or start the hosts that are down";
-        upgraded.map(drop).ok_or_else(|| Error::unavailable(reason))
-    }
-
     /// Sends the encoded request to the group that `map` names for its keys, and then to the new
     /// group of a split in progress if necessary.
     async fn attempt<R: Request>(
@@ -152,13 +149,13 @@ impl Router {
     ) -> Attempt<R::Output> {
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
         if sender == Sender::RemoteClient && request.is_internal_command() {
-            return Err(Error::refused(INTERNAL_COMMAND));
+            return Err(Error::refused(INTERNAL_COMMAND).into());
         }
         let partition = request
             .partition(map)
             .ok_or_else(|| Error::refused("the request names no key"))?;
         if !request.is_within(&partition.span) {
-            return Err(Error::Apart);
+            return Err(Error::Apart.into());
         }
         let reply = self
             .send_to_group(map, partition.group, request, bytes, deadline)
@@ -182,7 +179,7 @@ impl Router {
         // The old group has stopped serving the upper half, so no group accepts a command for both
         // halves any more.
         if R::IS_COMMAND && !request.is_within(&lower) {
-            Err(Error::Apart)
+            Err(Error::Apart.into())
         } else {
             Ok(reply)
         }
@@ -209,7 +206,7 @@ impl Router {
         let is_stale = !request.needs_leader();
         let should_try_next = move |outcome: &Attempt<R::Output>| match outcome {
             Ok(reply) => is_stale && matches!(reply, Reply::NotServed),
-            Err(error) => matches!(error, Error::Unavailable { .. }),
+            Err(failed) => matches!(failed.error, Error::Unavailable { .. }),
         };
         let target = move |host| Target {
             group,
@@ -221,7 +218,10 @@ impl Router {
         let is_local_first =
             placement.is_settled_on(context.id) && !self.slow.is_avoided(target(context.id), began);
         if is_local_first {
-            outcome = context.execute(group, request).await;
+            outcome = context
+                .execute(group, request)
+                .await
+                .map_err(FailedAttempt::from);
             self.record_attempt(target(context.id), began, outcome.as_ref().err());
             if !should_try_next(&outcome) {
                 return outcome;
@@ -236,18 +236,23 @@ impl Router {
             if began >= deadline {
                 break;
             }
-            outcome = Box::pin(self.send_to_host::<R>(host, group, bytes, deadline)).await;
-            self.record_attempt(target(host), began, outcome.as_ref().err());
-            if !should_try_next(&outcome) {
-                break;
+            let next = Box::pin(self.send_to_host::<R>(host, group, bytes, deadline)).await;
+            self.record_attempt(target(host), began, next.as_ref().err());
+            if !should_try_next(&next) {
+                return next;
+            }
+            let is_less_informative =
+                matches!((&outcome, &next), (Err(known), Err(new)) if new.kind < known.kind);
+            if !is_less_informative {
+                outcome = next;
             }
         }
         outcome
     }
 
     /// Records the end of an attempt that started at `began`.
-    fn record_attempt(&self, target: Target, began: Time, error: Option<&Error>) {
-        if let Some(error) = error {
+    fn record_attempt(&self, target: Target, began: Time, failed: Option<&FailedAttempt>) {
+        if let Some(FailedAttempt { error, .. }) = failed {
             self.slow
                 .record_failure(target, error, began, self.context.clock.now());
         }
@@ -288,7 +293,7 @@ impl Router {
         let context = &*self.context;
         if host == context.id {
             let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
-            return context.execute(group, request).await;
+            return Ok(context.execute(group, request).await?);
         }
         let reply = self
             .call_host(host, group, R::IS_COMMAND, R::ORDER, bytes, deadline)
@@ -298,6 +303,7 @@ impl Router {
                 R::IS_COMMAND,
                 format!("the response of host {host} does not decode: {error}"),
             )
+            .into()
         })
     }
 
@@ -311,20 +317,23 @@ impl Router {
         order: Order,
         bytes: &'a Bytes,
         deadline: Time,
-    ) -> BoxFuture<'a, Result<Bytes, Error>> {
+    ) -> BoxFuture<'a, Result<Bytes, FailedAttempt>> {
         Box::pin(async move {
             let rpc = &self.context.rpc;
             // A command sent to a dead host has an unknown outcome, so probe the host first.
             let to = if let Some(incarnation) = rpc.recent_incarnation(host) {
                 incarnation
             } else {
-                let (incarnation, _) = rpc.probe(host, group).await?;
+                let (incarnation, _) = rpc
+                    .probe(host, group)
+                    .await
+                    .map_err(FailedAttempt::without_response)?;
                 incarnation
             };
             let response = if is_command {
                 let kind = Kind::Command { group, to };
                 rpc.call_with(order, host, kind, bytes.clone(), deadline)
-                    .await?
+                    .await
             } else {
                 let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
                 let response = unless(self.wait_until_unreachable(host, group), call).await;
@@ -332,12 +341,13 @@ impl Router {
                     Err(Error::unavailable(format!(
                         "host {host} no longer responds"
                     )))
-                })?
+                })
             };
+            let response = response.map_err(FailedAttempt::without_response)?;
             if let Some(leader) = response.leader {
                 self.leaders().insert(group, leader);
             }
-            response.outcome
+            Ok(response.outcome?)
         })
     }
 

@@ -26,7 +26,7 @@ use crate::mutation::mutated;
 use crate::planner::procedures::{ChooseSplitKey, IsImpaired, TakeLeadership};
 use crate::reconciler::readmission::LostLogs;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
-use crate::report::sample::{Sample, SampleWithImpediments};
+use crate::report::sample::Sample;
 use crate::room::CheckRoom;
 use crate::router::Router;
 use crate::rpc::Response;
@@ -212,7 +212,6 @@ impl Server {
             CopyKeys::ID => self.start::<CopyKeys>(call, body),
             LostLogs::ID => self.start::<LostLogs>(call, body),
             Sample::ID => self.start::<Sample>(call, body),
-            SampleWithImpediments::ID => self.start::<SampleWithImpediments>(call, body),
             TakeLeadership::ID => self.start::<TakeLeadership>(call, body),
             IsImpaired::ID => self.start::<IsImpaired>(call, body),
             ChooseSplitKey::ID => self.start::<ChooseSplitKey>(call, body),

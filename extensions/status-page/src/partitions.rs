@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use consensus_api::NodeId;
 use node::Status;
+use quorate_partitions::internal::map_replica;
 use quorate_partitions::{
     GroupHealth, GroupReport, HostReport, HostState, Partition, PartitionReport, Partitions,
     ReplicaReport, Report, Span,
@@ -354,27 +355,27 @@ struct MapReplica<S: Partition>(Partitions<S>);
 
 impl<S: Partition> StatusSource for MapReplica<S> {
     fn cluster(&self) -> String {
-        StatusSource::cluster(&self.0.map_replica())
+        StatusSource::cluster(&map_replica(&self.0))
     }
 
     fn health(&self) -> HealthFuture<'_> {
-        Box::pin(async { self.0.map_replica().health().await })
+        Box::pin(async { map_replica(&self.0).health().await })
     }
 
     fn metric_families(&self) -> MetricsFuture<'_> {
-        Box::pin(async { StatusSource::metric_families(&self.0.map_replica()).await })
+        Box::pin(async { StatusSource::metric_families(&map_replica(&self.0)).await })
     }
 
     fn status(&self) -> Status {
-        self.0.map_replica().status()
+        map_replica(&self.0).status()
     }
 
     fn read(&self) -> ReadFuture<'_> {
-        Box::pin(async { StatusSource::read(&self.0.map_replica()).await })
+        Box::pin(async { StatusSource::read(&map_replica(&self.0)).await })
     }
 
     fn supervise(&self, task: Task) -> Task {
-        StatusSource::supervise(&self.0.map_replica(), task)
+        StatusSource::supervise(&map_replica(&self.0), task)
     }
 }
 

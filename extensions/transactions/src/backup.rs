@@ -6,7 +6,9 @@
 
 use bytes::Bytes;
 use quorate_partitions::backup::{Error, Restored, Summary};
-use quorate_partitions::internal::{Header, Record, Records, RestoreTarget, Writer};
+use quorate_partitions::internal::{
+    Header, Record, Records, RestoreTarget, Writer, begin_backup, check_may_restore, restore_onto,
+};
 use quorate_partitions::{Key, KeyRange, Map, PartitionsAdmin, Span};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
@@ -94,7 +96,7 @@ impl Table {
     /// [`Error::Failed`] if a partition has already served restored data. After
     /// [`Error::Incomplete`], repeat the call.
     pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
-        self.admin()?.check_may_restore(summary).await?;
+        check_may_restore(&self.admin()?, summary).await?;
         let load = self.bulk_load(summary.id());
         retry(|| load.abort()).await.map_err(refusal)
     }
@@ -105,7 +107,7 @@ impl Table {
         admin: &PartitionsAdmin,
         to: impl AsyncWrite + Unpin,
     ) -> Result<Summary, Error> {
-        let (header, _) = admin.begin_backup().await?;
+        let (header, _) = begin_backup(admin).await?;
         let scope = HoldScope {
             range: KeyRange::all(),
             is_backup: true,
@@ -142,16 +144,16 @@ impl Table {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<Restored, Error> {
-        admin
-            .restore_onto(
-                &TableRestore {
-                    table: self,
-                    summary,
-                },
+        restore_onto(
+            admin,
+            &TableRestore {
+                table: self,
                 summary,
-                backup,
-            )
-            .await
+            },
+            summary,
+            backup,
+        )
+        .await
     }
 
     fn admin(&self) -> Result<PartitionsAdmin, Error> {

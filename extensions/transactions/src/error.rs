@@ -9,7 +9,6 @@ use consensus_api::NodeId;
 use consensus_api::internal::{Explain, Explanation};
 use thiserror::Error;
 
-use crate::legacy::RouteRefusal;
 use crate::name::TransactionName;
 use crate::protocol::{HOLDS_MAX, Refusal};
 use crate::time::{ClockAhead, HybridTime};
@@ -138,10 +137,7 @@ impl Explain for Error {
             Self::Encoding { what, problem } => Explanation::new(format!(
                 "{what} is not of the type that was expected, or cannot be encoded: {problem}"
             )),
-            Self::Refused { reason } => match RouteRefusal::from_text(reason) {
-                Some(refusal) => Explanation::new(refusal.reason).with_no_effect(),
-                None => Explanation::new(reason),
-            },
+            Self::Refused { reason } => Explanation::new(reason).with_no_effect(),
             Self::Stopped => no_effect("this host has stopped", "use another host"),
             Self::TimedOut => no_effect(
                 "the transaction ran for longer than request_deadline",
@@ -239,9 +235,7 @@ impl Error {
         use quorate_partitions::Error as Cause;
         match error {
             Cause::Stopped => Self::Stopped,
-            Cause::Refused { reason } => Self::Refused {
-                reason: RouteRefusal { reason: &reason }.to_text(),
-            },
+            Cause::Refused { reason } => Self::Refused { reason },
             Cause::Unavailable { reason } | Cause::OutcomeUnknown { reason } => {
                 Self::Unavailable { reason }
             }

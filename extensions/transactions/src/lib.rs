@@ -59,7 +59,6 @@ mod config;
 mod coordinator;
 mod error;
 mod hold;
-mod legacy;
 mod lock_report;
 mod name;
 mod protocol;

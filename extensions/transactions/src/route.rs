@@ -11,6 +11,7 @@ use bytes::Bytes;
 use consensus_api::{GroupId, NodeId, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorate_partitions::internal::RequestsUntil;
 use quorate_partitions::{Error, KeyRange, Map, MapEntry, Partitions, PartitionsAdmin, Span};
 
 use crate::mutation::mutated;
@@ -62,11 +63,17 @@ pub(crate) trait Route: Send + Sync + 'static {
         None
     }
 
-    /// Proposes `command` to the partition of its keys. The command is executed at most once.
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>>;
+    /// Proposes `command` to the partition of its keys. The command is executed at most once, and its
+    /// retries end at `deadline`.
+    fn propose(&self, command: Command, deadline: Time) -> BoxFuture<'_, Result<Reply, Error>>;
 
-    /// Runs `query` in the partition of its keys.
-    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>>;
+    /// Runs `query` in the partition of its keys. Its retries end at `deadline`.
+    fn query(
+        &self,
+        query: Query,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> BoxFuture<'_, Result<Answer, Error>>;
 }
 
 /// A host that queues the transactions of a remote table.
@@ -152,14 +159,19 @@ impl Route for Router {
         Some(&self.partitions)
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
-        self.partitions.propose(command).boxed()
+    fn propose(&self, command: Command, deadline: Time) -> BoxFuture<'_, Result<Reply, Error>> {
+        self.partitions.propose_until(command, deadline).boxed()
     }
 
-    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
-        match freshness {
-            Freshness::Any => self.partitions.query_stale(query).boxed(),
-            Freshness::Linearizable => self.partitions.query(query).boxed(),
-        }
+    fn query(
+        &self,
+        query: Query,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> BoxFuture<'_, Result<Answer, Error>> {
+        let is_stale = freshness == Freshness::Any;
+        self.partitions
+            .query_until(query, is_stale, deadline)
+            .boxed()
     }
 }

@@ -252,8 +252,8 @@ impl Table {
     /// timestamp until the hold is dropped.
     ///
     /// # Errors
-    /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or a host
-    /// runs an older version.
+    /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or its
+    /// replicas have not agreed on their version.
     pub async fn hold(&self, range: KeyRange) -> Result<HistoryHold, Error> {
         HistoryHold::acquire(
             &self.coordinator,
@@ -291,7 +291,7 @@ impl Table {
     /// long if they have no replica left.
     ///
     /// # Errors
-    /// [`Error::Refused`] if a host runs an older version.
+    /// [`Error::Stopped`] if this host has stopped; [`Error::Unavailable`] before it knows the map.
     pub async fn locks(&self) -> Result<LockList, Error> {
         self.coordinator.list_locks().await
     }

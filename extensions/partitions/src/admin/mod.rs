@@ -14,9 +14,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use client::ClientCredentials;
-use consensus_api::{GroupId, NodeId, Payload, StateMachine};
+use consensus_api::{GroupId, NodeId, Payload};
 use futures::future::BoxFuture;
-use node::Node;
 use node::internal::Erased;
 
 use self::protocol::{AdminRequest, Description};
@@ -65,12 +64,6 @@ impl<S: Partition> Partitions<S> {
             channel: Arc::new(self.with_type::<Erased>()),
         }
     }
-
-    /// Returns this host's current replica of the map, for the status page.
-    #[doc(hidden)]
-    pub fn map_replica(&self) -> Node<impl StateMachine + use<S>> {
-        self.context().map_replica()
-    }
 }
 
 /// An admin client for the partitions of any service. Cheap to clone. The program `quorate` uses
@@ -110,10 +103,9 @@ impl PartitionsAdmin {
 
     /// Returns the state of all hosts and partitions. See [`Partitions::report`].
     pub async fn report(&self) -> Result<Report, Error> {
-        match self.call(AdminRequest::ReportWithImpediments).await {
-            Err(Error::Refused { .. }) => self.call(AdminRequest::Report).await,
-            parts => parts.map(Report::from_parts),
-        }
+        self.call(AdminRequest::ReportWithImpediments)
+            .await
+            .map(Report::from_parts)
     }
 
     /// Returns true if a service at the addresses has partitions. Every permission allows this

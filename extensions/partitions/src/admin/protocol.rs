@@ -23,6 +23,7 @@ use crate::{Plan, RecoveryPlan};
 /// variants at the end.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum AdminRequest {
+    /// Refused. The variant keeps the indexes of the other variants.
     Report,
     CurrentMap,
     Plan,
@@ -66,8 +67,7 @@ pub(crate) enum AdminRequest {
     /// Plans the recovery from the loss of these hosts.
     PlanRecovery(Vec<NodeId>),
     Recover(RecoveryPlan),
-    /// Returns a report, and the impediments of each partition. Hosts of release 0.1.2 refuse this
-    /// request.
+    /// Returns a report, and the impediments of each partition.
     ReportWithImpediments,
 }
 
@@ -134,8 +134,7 @@ impl AdminRequest {
     pub(super) const fn is_repeatable(&self) -> bool {
         matches!(
             self,
-            Self::Report
-                | Self::ReportWithImpediments
+            Self::ReportWithImpediments
                 | Self::CurrentMap
                 | Self::Plan
                 | Self::Describe

@@ -47,7 +47,9 @@ pub(super) async fn execute(
 ) -> Result<Bytes, Error> {
     let router = partitions.router();
     match request {
-        AdminRequest::Report => encode(partitions.report().await),
+        AdminRequest::Report => Err(Error::refused(
+            "this client is older than 0.1.3; upgrade it",
+        )),
         AdminRequest::ReportWithImpediments => encode(
             partitions
                 .report()

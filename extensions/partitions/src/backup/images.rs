@@ -8,10 +8,11 @@ use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::AdminRequest;
-use crate::backup::format::{Header, Record, Writer};
 use crate::backup::image_restore::ImageRestore;
+use crate::backup::restore::restore_onto;
 use crate::backup::{Error, Restored, Summary};
 use crate::export::Export;
+use crate::format::backup::{Header, Record, Writer};
 use crate::handle::Partitions;
 use crate::partition::Partition;
 
@@ -50,6 +51,21 @@ impl<S: Partition> Partitions<S> {
     }
 }
 
+/// Returns the header of a new backup, and whether the partitions hold a table.
+///
+/// # Errors
+/// [`Error::Failed`] if the caller may not administer.
+pub async fn begin_backup(admin: &PartitionsAdmin) -> Result<(Header, bool), Error> {
+    let description = admin.describe().await?;
+    let header = Header {
+        cluster: description.cluster,
+        service: description.service,
+        taken_at_ms: description.now_ms,
+        timestamp: None,
+    };
+    Ok((header, description.is_table))
+}
+
 impl PartitionsAdmin {
     /// Writes a backup of all partitions to `to`, while writes, splits and moves continue.
     ///
@@ -66,7 +82,7 @@ impl PartitionsAdmin {
     /// [`Error::Failed`] if a partition is unavailable, or for a table, which has its own backup.
     /// `to` then holds an incomplete backup, which a restore refuses.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin) -> Result<Summary, Error> {
-        let (header, is_table) = self.begin_backup().await?;
+        let (header, is_table) = begin_backup(self).await?;
         if is_table {
             return Err(Error::failed(
                 "the partitions hold a table, whose backup needs one timestamp; use `Table::backup`",
@@ -133,8 +149,13 @@ impl PartitionsAdmin {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<Restored, Error> {
-        self.restore_onto(&ImageRestore::new(self, summary).await?, summary, backup)
-            .await
+        restore_onto(
+            self,
+            &ImageRestore::new(self, summary).await?,
+            summary,
+            backup,
+        )
+        .await
     }
 
     /// Drops the data of an incomplete restore of this backup, so that the partitions are empty and
@@ -147,22 +168,6 @@ impl PartitionsAdmin {
     /// [`Error::Incomplete`], repeat the call.
     pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
         ImageRestore::new(self, summary).await?.abort().await
-    }
-
-    /// Returns the header of a new backup, and whether the partitions hold a table.
-    ///
-    /// # Errors
-    /// [`Error::Failed`] if the caller may not administer.
-    #[doc(hidden)]
-    pub async fn begin_backup(&self) -> Result<(Header, bool), Error> {
-        let description = self.describe().await?;
-        let header = Header {
-            cluster: description.cluster,
-            service: description.service,
-            taken_at_ms: description.now_ms,
-            timestamp: None,
-        };
-        Ok((header, description.is_table))
     }
 
     /// Copies an export into the backup. Fails only if the backup cannot be written.

@@ -9,9 +9,8 @@
 //! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
 //! at one point of its log. A *span* is a partition's key range or hash slot.
 
-pub(crate) mod format;
 mod image_restore;
-mod images;
+pub(crate) mod images;
 pub(crate) mod restore;
 #[cfg(test)]
 mod tests;
@@ -28,13 +27,8 @@ use thiserror::Error;
 use tokio::io::AsyncRead;
 
 pub use self::restore::Restored;
+use crate::format::backup::Reader;
 use crate::span::Span;
-
-// Released paths of the items in `internal`.
-#[doc(hidden)]
-pub use self::format::{Header, Reader, Record, Writer};
-#[doc(hidden)]
-pub use self::restore::Records;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -60,7 +54,7 @@ pub struct Summary {
     pub checksum: u32,
     /// The record numbers of the images that lack chunks, because their export failed and was
     /// repeated.
-    superseded: BTreeSet<u64>,
+    pub(crate) superseded: BTreeSet<u64>,
 }
 
 impl Summary {
@@ -81,7 +75,6 @@ impl Summary {
     }
 
     /// Returns the identity of the backup, which the partitions store during and after its restore.
-    #[doc(hidden)]
     pub fn id(&self) -> u64 {
         self.taken_at.0 << 32 | u64::from(self.checksum)
     }
@@ -159,20 +152,18 @@ impl Error {
     }
 
     /// Creates an [`Error::Failed`].
-    #[doc(hidden)]
     pub fn failed(reason: impl fmt::Display) -> Self {
         Self::Failed {
             reason: reason.to_string(),
         }
     }
 
-    fn write(error: io::Error) -> Self {
+    pub(crate) fn write(error: io::Error) -> Self {
         Self::Write(Arc::new(error))
     }
 
     /// Creates an [`Error::Incomplete`].
-    #[doc(hidden)]
-    pub fn incomplete(cause: impl fmt::Display) -> Self {
+    pub(crate) fn incomplete(cause: impl fmt::Display) -> Self {
         Self::Incomplete {
             reason: cause.to_string(),
         }
@@ -180,7 +171,6 @@ impl Error {
 
     /// Creates the [`Error::Incomplete`] for a step of a restore that has failed with `error`. Only
     /// the cause is kept, because the outcome and the remedy are those of the single step.
-    #[doc(hidden)]
     pub fn after_failed_step(error: impl Explain) -> Self {
         Self::incomplete(error.explain().cause)
     }

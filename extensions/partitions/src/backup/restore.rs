@@ -21,8 +21,8 @@ use node::BackupError;
 use tokio::io::{AsyncRead, AsyncSeek, AsyncSeekExt};
 
 use crate::admin::PartitionsAdmin;
-use crate::backup::format::{Reader, Record};
 use crate::backup::{Error, Summary};
+use crate::format::backup::{Reader, Record};
 use crate::key::Key;
 use crate::span::Span;
 
@@ -124,60 +124,58 @@ impl<'a, R: AsyncRead + AsyncSeek + Unpin> Records<'a, R> {
     }
 }
 
+/// Checks that the caller may administer, and that the partitions are of the backup's kind.
+///
+/// # Errors
+/// [`Error::Failed`] with the remedy.
+pub async fn check_may_restore(admin: &PartitionsAdmin, backup: &Summary) -> Result<(), Error> {
+    let kind = |is_table| {
+        if is_table {
+            "a table"
+        } else {
+            "plain partitions"
+        }
+    };
+    let is_table = admin.is_table().await?;
+    if is_table == backup.is_table() {
+        return Ok(());
+    }
+    Err(Error::failed(format!(
+        "the backup holds {}, and the cluster holds {}; restore it onto a cluster of the same service",
+        kind(backup.is_table()),
+        kind(is_table)
+    )))
+}
+
+/// Restores a verified backup onto `target`.
+///
+/// # Errors
+/// [`Error::Incomplete`] if partitions may be stopped.
+pub async fn restore_onto(
+    admin: &PartitionsAdmin,
+    target: &impl RestoreTarget,
+    summary: &Summary,
+    backup: impl AsyncRead + AsyncSeek + Unpin,
+) -> Result<Restored, Error> {
+    check_may_restore(admin, summary).await?;
+    let records = Records::open(summary, backup).await?;
+    if target.stop().await? == Restored::Earlier {
+        return Ok(Restored::Earlier);
+    }
+    let cuts = missing_cuts(
+        &summary.spans,
+        &admin.spans().await.map_err(Error::after_failed_step)?,
+    );
+    if !cuts.is_empty() {
+        target.split(admin, &cuts).await?;
+    }
+    admin.spread().await.map_err(Error::after_failed_step)?;
+    let loaded = target.load(records).await.map_err(Error::into_incomplete)?;
+    target.serve(loaded).await.map_err(Error::into_incomplete)?;
+    Ok(Restored::Now)
+}
+
 impl PartitionsAdmin {
-    /// Checks that the caller may administer, and that the partitions are of the backup's kind.
-    ///
-    /// # Errors
-    /// [`Error::Failed`] with the remedy.
-    #[doc(hidden)]
-    pub async fn check_may_restore(&self, backup: &Summary) -> Result<(), Error> {
-        let kind = |is_table| {
-            if is_table {
-                "a table"
-            } else {
-                "plain partitions"
-            }
-        };
-        let is_table = self.is_table().await?;
-        if is_table == backup.is_table() {
-            return Ok(());
-        }
-        Err(Error::failed(format!(
-            "the backup holds {}, and the cluster holds {}; restore it onto a cluster of the same service",
-            kind(backup.is_table()),
-            kind(is_table)
-        )))
-    }
-
-    /// Restores a verified backup onto `target`.
-    ///
-    /// # Errors
-    /// [`Error::Incomplete`] if partitions may be stopped.
-    #[doc(hidden)]
-    pub async fn restore_onto(
-        &self,
-        target: &impl RestoreTarget,
-        summary: &Summary,
-        backup: impl AsyncRead + AsyncSeek + Unpin,
-    ) -> Result<Restored, Error> {
-        self.check_may_restore(summary).await?;
-        let records = Records::open(summary, backup).await?;
-        if target.stop().await? == Restored::Earlier {
-            return Ok(Restored::Earlier);
-        }
-        let cuts = missing_cuts(
-            &summary.spans,
-            &self.spans().await.map_err(Error::after_failed_step)?,
-        );
-        if !cuts.is_empty() {
-            target.split(self, &cuts).await?;
-        }
-        self.spread().await.map_err(Error::after_failed_step)?;
-        let loaded = target.load(records).await.map_err(Error::into_incomplete)?;
-        target.serve(loaded).await.map_err(Error::into_incomplete)?;
-        Ok(Restored::Now)
-    }
-
     /// Balances the empty partitions over the hosts. A split stays on the hosts of its range, and
     /// these may not have room for the whole backup.
     async fn spread(&self) -> Result<(), crate::Error> {

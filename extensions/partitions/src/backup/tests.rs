@@ -8,7 +8,8 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
 
-use super::{Error, Header, Reader, Record, Summary, Writer};
+use super::{Error, Summary};
+use crate::format::backup::{Header, Reader, Record, Writer};
 use crate::image::Image;
 use crate::{Key, KeyRange, Span};
 

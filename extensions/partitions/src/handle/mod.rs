@@ -14,7 +14,7 @@ use std::{fmt, io};
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use consensus_api::internal::lock;
-use consensus_api::{Clock, NodeId};
+use consensus_api::{Clock, NodeId, Time};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
 use node::Host;
@@ -152,11 +152,19 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
+        self.route_command(command, Time::MAX).await
+    }
+
+    pub(crate) async fn route_command(
+        &self,
+        command: S::Command,
+        deadline: Time,
+    ) -> Result<S::Response, Error> {
         let bytes = command_bytes(&command).map_err(Error::unreadable)?;
         drop(command);
         self.running
             .router
-            .route::<Command<S>>(Sender::Service, bytes)
+            .route::<Command<S>>(Sender::Service, bytes, deadline)
             .await
     }
 
@@ -166,7 +174,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// As for [`propose`](Self::propose). A query can always be retried.
     pub async fn query(&self, query: S::Query) -> Result<S::Answer, Error> {
-        self.route_query(query, None, false).await
+        self.route_query(query, None, false, Time::MAX).await
     }
 
     /// Runs a query on the local replica, or on any replica if there is no local replica. Needs no
@@ -175,7 +183,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// As for [`query`](Self::query).
     pub async fn query_stale(&self, query: S::Query) -> Result<S::Answer, Error> {
-        self.route_query(query, None, true).await
+        self.route_query(query, None, true, Time::MAX).await
     }
 
     /// Runs a linearizable query in the partition that contains all of `span`. The query needs no
@@ -184,7 +192,7 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
     pub async fn query_in(&self, span: &Span, query: S::Query) -> Result<S::Answer, Error> {
-        self.route_query(query, Some(span), false).await
+        self.route_query(query, Some(span), false, Time::MAX).await
     }
 
     /// Queries the partitions that overlap `range` sequentially, and returns their results in that
@@ -243,17 +251,18 @@ impl<S: Partition> Partitions<S> {
         }
     }
 
-    async fn route_query(
+    pub(crate) async fn route_query(
         &self,
         query: S::Query,
         span: Option<&Span>,
         is_stale: bool,
+        deadline: Time,
     ) -> Result<S::Answer, Error> {
         let bytes = query_bytes(&query, span, is_stale).map_err(Error::unreadable)?;
         drop(query);
         self.running
             .router
-            .route::<Query<S>>(Sender::Service, bytes)
+            .route::<Query<S>>(Sender::Service, bytes, deadline)
             .await
     }
 

@@ -18,17 +18,11 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 
-/// The version of the map's state machine in release 0.1.2. Every host is a member of group 0, so
-/// an agreed version holds for the whole cluster.
-pub(crate) const UPGRADED_VERSION: u32 = 1;
+/// The version of the map's state machine that has the steps of a recovery. Every host is a member of
+/// group 0, so an agreed version holds for the whole cluster.
+pub(crate) const RECOVERY_VERSION: u32 = 1;
 /// The version of this program. From this version on, all frames between hosts have a lineage.
 pub(crate) const VERSION: u32 = 2;
-
-#[cfg(test)]
-thread_local! {
-    /// Whether the hosts that start on this thread report the version of release 0.1.1.
-    pub(crate) static RUNS_RELEASE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
 
 /// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an
 /// order that a simulation cannot reproduce.
@@ -64,9 +58,10 @@ impl LatestMap {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Returns true once all hosts have agreed on [`UPGRADED_VERSION`].
-    pub(crate) fn is_upgraded(&self) -> bool {
-        self.version() >= UPGRADED_VERSION
+    /// Returns true once all hosts have agreed on [`RECOVERY_VERSION`]. A host that has never
+    /// reported its version prevents that.
+    pub(crate) fn has_recovery_steps(&self) -> bool {
+        self.version() >= RECOVERY_VERSION
     }
 
     /// Returns true once all hosts have agreed on [`VERSION`]. From then on, each frame between
@@ -187,10 +182,6 @@ impl StateMachine for MapMachine {
     }
 
     fn machine_version(&self) -> u32 {
-        #[cfg(test)]
-        if RUNS_RELEASE.get() {
-            return 0;
-        }
         self.version
     }
 

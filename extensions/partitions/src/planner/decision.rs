@@ -151,7 +151,7 @@ impl fmt::Display for Wait {
             Self::HostNotUp(host) => {
                 write!(
                     f,
-                    "replicas are not balanced until host {host} is up; start it, upgrade it, or drain it"
+                    "replicas are not balanced until host {host} is up; start it, or drain it"
                 )
             }
             Self::HostExcluded(host) => {

@@ -56,8 +56,7 @@ pub(crate) async fn transfer_leader(
     }
 }
 
-/// Asks whether the receiving host's replica would be a poor leader of the group. Hosts of release
-/// 0.1.2 refuse it.
+/// Asks whether the receiving host's replica would be a poor leader of the group.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct IsImpaired(GroupId);
 
@@ -89,7 +88,7 @@ pub(crate) async fn balance_leader(
         Ok(true) => Err(Error::unavailable(format!(
             "the replica on host {to} is impaired; check the health of group {group}"
         ))),
-        Ok(false) | Err(Error::Refused { .. }) => transfer_leader(router, group, to).await,
+        Ok(false) => transfer_leader(router, group, to).await,
         Err(error) => Err(error),
     }
 }

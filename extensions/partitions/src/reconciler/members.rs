@@ -12,7 +12,7 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
-use crate::map::machine::UPGRADED_VERSION;
+use crate::map::machine::RECOVERY_VERSION;
 use crate::map::placement::Placement;
 use crate::mutation::mutated;
 use crate::reconciler::take_step;
@@ -93,7 +93,7 @@ pub(super) async fn reconcile(
         if group == GroupId::ZERO
             && map.generation() > 0
             && members.members().count() == 1
-            && replica.upgrade().agreed.machine < UPGRADED_VERSION
+            && replica.upgrade().agreed.machine < RECOVERY_VERSION
         {
             return Err(Error::unavailable(
                 "the recovered map has not agreed on its version yet",
@@ -142,7 +142,7 @@ pub(super) async fn reconcile(
             }
         };
         if let Some(&host) = placement.leaving().iter().find(has_left)
-            && context.is_upgraded()
+            && context.latest.has_recovery_steps()
         {
             report(
                 context,

@@ -46,11 +46,11 @@ pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparat
         .is_some_and(|placement| inventory.is_lost(GroupId::ZERO, placement));
     // The steps of a recovery need the agreement of all members of group 0 on a version, which a
     // lost host can no longer give.
-    let blocks_upgrade = !context.is_upgraded()
+    let blocks_agreement = !context.latest.has_recovery_steps()
         && !lost.is_empty()
         && !analysis::freezes(&map, &inventory)?.is_empty();
     let mut first_map = None;
-    if is_map_lost || (blocks_upgrade && map.generation() == 0) {
+    if is_map_lost || (blocks_agreement && map.generation() == 0) {
         inventory.check_readable(GroupId::ZERO)?;
         let members = context.map_replica().status().membership;
         first_map =

@@ -10,11 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use client::{ClientCredentials, Permission};
-use consensus_api::{Clock, GroupId, NodeId, Payload};
+use consensus_api::{Clock, GroupId, NodeId, Payload, Time};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::admin::PartitionsAdmin;
 use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
@@ -23,7 +22,6 @@ use crate::remote::config::RemoteConfig;
 use crate::remote::connection::Connector;
 use crate::remote::directory::Directory;
 use crate::remote::dispatcher::{Dispatcher, decode};
-use crate::remote::host_channel::HostChannel;
 use crate::remote::protocol::Operation;
 use crate::remote::sequences::Sequences;
 use crate::router::group_by_partition;
@@ -55,7 +53,7 @@ const TIME_REJECTED: &str = "the partition keeps no records of commands from tha
 pub struct RemotePartitions<S> {
     shared: Arc<Shared>,
     /// The cluster's name and the credentials for an admin client.
-    pub(super) admin: Option<Arc<(String, ClientCredentials)>>,
+    pub(crate) admin: Option<Arc<(String, ClientCredentials)>>,
     machine: PhantomData<fn(S)>,
 }
 
@@ -107,27 +105,8 @@ impl<S: Partition> RemotePartitions<S> {
         })
     }
 
-    fn dispatcher(&self) -> &Dispatcher {
+    pub(crate) fn dispatcher(&self) -> &Arc<Dispatcher> {
         &self.shared.dispatcher
-    }
-
-    /// Returns an admin client with the current addresses and the credentials of this client.
-    /// `None` for a simulated connection.
-    #[doc(hidden)]
-    pub fn admin(&self) -> Option<PartitionsAdmin> {
-        let (cluster, credentials) = self.admin.as_deref()?;
-        let addresses = self.dispatcher().directory().addresses();
-        Some(PartitionsAdmin::remote(
-            cluster,
-            addresses,
-            credentials.clone(),
-        ))
-    }
-
-    /// Returns a channel to the host that currently gets the requests for `key`.
-    #[doc(hidden)]
-    pub fn channel_for(&self, key: &[u8]) -> Option<HostChannel> {
-        HostChannel::open(self.shared.dispatcher.clone(), self.group_of([key]))
     }
 
     /// Returns the options of this client.
@@ -187,7 +166,7 @@ impl<S: Partition> RemotePartitions<S> {
             command: bytes.clone(),
         };
         let mut operation = operation_with(in_flight.id);
-        let mut attempts = dispatcher.attempts(&operation);
+        let mut attempts = dispatcher.attempts(&operation, Time::MAX);
         loop {
             let result = dispatcher.send(group, operation, &mut attempts).await?;
             let now_ms = match decode(result, true)? {
@@ -214,11 +193,19 @@ impl<S: Partition> RemotePartitions<S> {
     /// # Errors
     /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
     pub async fn propose_at_most_once(&self, command: S::Command) -> Result<S::Response, Error> {
+        self.send_command(command, Time::MAX).await
+    }
+
+    pub(crate) async fn send_command(
+        &self,
+        command: S::Command,
+        deadline: Time,
+    ) -> Result<S::Response, Error> {
         let group = self.group_of(S::keys(&command));
         let bytes = encode(&command)?;
         drop(command);
         let operation = Operation::Command(bytes);
-        let mut attempts = self.dispatcher().attempts(&operation);
+        let mut attempts = self.dispatcher().attempts(&operation, deadline);
         decode(
             self.dispatcher()
                 .send(group, operation, &mut attempts)
@@ -233,7 +220,7 @@ impl<S: Partition> RemotePartitions<S> {
     /// # Errors
     /// An [`Error`]. A query can always be retried.
     pub async fn query(&self, query: S::Query) -> Result<S::Answer, Error> {
-        self.send_query(query, None, false).await
+        self.send_query(query, None, false, Time::MAX).await
     }
 
     /// Runs a query on any replica. Needs no leader. The result may be arbitrarily stale, and older
@@ -242,7 +229,7 @@ impl<S: Partition> RemotePartitions<S> {
     /// # Errors
     /// As for [`query`](Self::query).
     pub async fn query_stale(&self, query: S::Query) -> Result<S::Answer, Error> {
-        self.send_query(query, None, true).await
+        self.send_query(query, None, true, Time::MAX).await
     }
 
     /// Runs a linearizable query in the partition that contains all of `span`. The query needs no
@@ -251,7 +238,8 @@ impl<S: Partition> RemotePartitions<S> {
     /// # Errors
     /// As for [`query`](Self::query); [`Error::Apart`] if the span has been split.
     pub async fn query_in(&self, span: &Span, query: S::Query) -> Result<S::Answer, Error> {
-        self.send_query(query, Some(span.clone()), false).await
+        self.send_query(query, Some(span.clone()), false, Time::MAX)
+            .await
     }
 
     /// Queries the partitions that overlap `range` sequentially, like
@@ -281,11 +269,12 @@ impl<S: Partition> RemotePartitions<S> {
         group_by_partition(&self.map(), items, key)
     }
 
-    async fn send_query(
+    pub(crate) async fn send_query(
         &self,
         query: S::Query,
         span: Option<Span>,
         is_stale: bool,
+        deadline: Time,
     ) -> Result<S::Answer, Error> {
         let group = match &span {
             Some(span) => self
@@ -301,7 +290,7 @@ impl<S: Partition> RemotePartitions<S> {
             span,
             query: bytes,
         };
-        let mut attempts = self.dispatcher().attempts(&operation);
+        let mut attempts = self.dispatcher().attempts(&operation, deadline);
         decode(
             self.dispatcher()
                 .send(group, operation, &mut attempts)
@@ -311,7 +300,10 @@ impl<S: Partition> RemotePartitions<S> {
     }
 
     /// Returns the group of the first key.
-    fn group_of(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Option<GroupId> {
+    pub(super) fn group_of(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Option<GroupId> {
         self.map().group_of(keys.into_iter().next()?.as_ref())
     }
 }

@@ -22,7 +22,7 @@ use crate::remote::clock::ClusterClock;
 use crate::remote::config::RemoteConfig;
 use crate::remote::directory::{Directory, Target};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
-use crate::retry::{reason_of, remote_failure_kind};
+use crate::retry::{FailedAttempt, reason_of};
 use crate::timer::{sleep, sleep_until, unless};
 
 /// The backoff of a request, from its second failed attempt on. The first retry is immediate.
@@ -37,21 +37,6 @@ pub(crate) struct Attempts {
     timeout: Duration,
     /// The address of each attempt.
     tried: Vec<Arc<str>>,
-}
-
-/// The error of an attempt. The kind distinguishes the causes of [`Error::Unavailable`].
-pub(super) struct FailedAttempt {
-    kind: FailureKind,
-    pub(super) error: Error,
-}
-
-impl From<Error> for FailedAttempt {
-    fn from(error: Error) -> Self {
-        Self {
-            kind: remote_failure_kind(&error),
-            error,
-        }
-    }
 }
 
 /// The part of a remote client that does not depend on the state machine.
@@ -83,9 +68,9 @@ impl Dispatcher {
         self.directory().map.generation()
     }
 
-    /// Starts the timeout of a request for `operation`.
-    pub(crate) fn attempts(&self, operation: &Operation) -> Attempts {
-        let deadline = self.clock.now() + self.config.request_timeout;
+    /// Starts the timeout of a request for `operation`, which ends by `deadline_max`.
+    pub(crate) fn attempts(&self, operation: &Operation, deadline_max: Time) -> Attempts {
+        let deadline = deadline_max.min(self.clock.now() + self.config.request_timeout);
         let retry = Retry::new(retry_safety(operation), deadline, BACKOFF).first_retry_immediate();
         Attempts {
             retry,
@@ -240,7 +225,7 @@ impl Dispatcher {
             Ok(_) => self.directory().record_health(&target.address, true),
             _ => {}
         }
-        Ok(outcome?)
+        outcome.map_err(FailedAttempt::of_remote_host)
     }
 
     /// Fetches the map from `target` unless the client's map has reached `epoch`.
@@ -306,7 +291,7 @@ impl Dispatcher {
             .and_then(|result| decode(result, false))
             .map_err(|error| {
                 self.directory().record_health(&target.address, false);
-                error.into()
+                FailedAttempt::of_remote_host(error)
             })
     }
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use consensus_api::{GroupId, Payload, Time};
 
 use crate::error::Error;
+use crate::partition::Partition;
+use crate::remote::client::RemotePartitions;
 use crate::remote::directory::Target;
 use crate::remote::dispatcher::{Dispatcher, decode};
 use crate::remote::protocol::Operation;
@@ -20,8 +22,11 @@ pub struct HostChannel {
 }
 
 impl HostChannel {
-    /// Returns a channel to the best host for `group`, or `None` if the client knows no host.
-    pub(super) fn open(dispatcher: Arc<Dispatcher>, group: Option<GroupId>) -> Option<Self> {
+    /// Returns a channel to the host that currently gets the requests of `client` for `key`, or
+    /// `None` if the client knows no host.
+    pub fn open<S: Partition>(client: &RemotePartitions<S>, key: &[u8]) -> Option<Self> {
+        let group = client.group_of([key]);
+        let dispatcher = client.dispatcher().clone();
         let target = dispatcher.directory().choose(group, &[])?;
         Some(Self {
             dispatcher,
@@ -47,7 +52,7 @@ impl HostChannel {
             .dispatcher
             .send_to(&self.target, &request, deadline)
             .await;
-        decode(result.map_err(|failed| failed.error)?, true)
+        decode(result?, true)
     }
 }
 

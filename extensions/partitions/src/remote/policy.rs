@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::partition::Partition;
 use crate::shard::request::encode_with_header;
 
-/// The reason for refusing a [`HostChannel`](crate::HostChannel)'s request on a host whose policy
+/// The reason for refusing a [`ClientPolicy::call`] on a host whose policy
 /// serves none.
 pub(crate) const NO_CALLS: &str = "the host serves only commands and queries";
 
@@ -24,6 +24,17 @@ pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
     /// [`Permission::Read`] must be safe to repeat.
     fn permission(&self, command: &S::Command) -> Permission;
 
+    /// Checks a command that the client's permission `granted` allows, before it is proposed. Use it
+    /// for a rule that depends on the state of other partitions. An error goes to the client, and
+    /// the command has no effect.
+    fn check(
+        &self,
+        _command: &S::Command,
+        _granted: Permission,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Returns the command to propose for a client that has the permission `granted`. Use it to set
     /// fields that the host controls. The keys of the command must not change.
     fn rewrite(&self, command: S::Command, _granted: Permission) -> S::Command {
@@ -36,9 +47,8 @@ pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
         Bytes::new()
     }
 
-    /// Serves a request from a [`HostChannel`](crate::HostChannel). The client has at least
-    /// [`Permission::Write`].
-    #[doc(hidden)]
+    /// Serves a request that refers to state in the memory of this host. The client has at least
+    /// [`Permission::Write`]. Only the remote tables of `quorate-transactions` send such requests.
     fn call(&self, _request: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async { Err(Error::refused(NO_CALLS)) })
     }
@@ -48,7 +58,8 @@ pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
 pub(crate) trait AnyPolicy: Send + Sync {
     fn permission(&self, command: Bytes) -> Permission;
 
-    fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error>;
+    /// Checks and rewrites a command.
+    fn admit(&self, command: Bytes, granted: Permission) -> BoxFuture<'_, Result<Bytes, Error>>;
 
     fn settings(&self) -> Bytes;
 
@@ -61,9 +72,13 @@ impl<S: Partition> AnyPolicy for Box<dyn ClientPolicy<S>> {
             .map_or(Permission::Write, |command| (**self).permission(&command))
     }
 
-    fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {
-        let command = S::Command::decode(command).map_err(Error::unreadable)?;
-        encode_with_header(&[], &(**self).rewrite(command, granted)).map_err(Error::unreadable)
+    fn admit(&self, command: Bytes, granted: Permission) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move {
+            let command = S::Command::decode(command).map_err(Error::unreadable)?;
+            let checked = (**self).check(&command, granted);
+            checked.await?;
+            encode_with_header(&[], &(**self).rewrite(command, granted)).map_err(Error::unreadable)
+        })
     }
 
     fn settings(&self) -> Bytes {

@@ -119,13 +119,13 @@ impl Service {
                 router.route_encoded(RequestKind::Query, bytes).await
             }
             Operation::Command(command) => {
-                let bytes = command_bytes(&Raw(self.rewrite(command, granted)?))
+                let bytes = command_bytes(&Raw(self.admit(command, granted).await?))
                     .map_err(Error::unreadable)?;
                 router.route_encoded(RequestKind::Command, bytes).await
             }
             Operation::CommandOnce { id, command } => {
                 router
-                    .propose_once(id, &self.rewrite(command, granted)?)
+                    .propose_once(id, &self.admit(command, granted).await?)
                     .await
             }
             Operation::Call(request) => match &self.policy {
@@ -145,11 +145,11 @@ impl Service {
     }
 
     /// Applies the policy to an encoded command.
-    fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {
+    async fn admit(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {
         let Some(policy) = &self.policy else {
             return Ok(command);
         };
-        policy.rewrite(command, granted)
+        policy.admit(command, granted).await
     }
 
     /// Describes this host. Fails at once if the host cannot route requests.

@@ -36,11 +36,7 @@ impl<S: Partition> Partitions<S> {
 
     /// Opens a client listener for this host with the default options. The listener serves nothing
     /// yet.
-    ///
-    /// # Errors
-    /// As for [`listen`](Self::listen).
-    #[doc(hidden)]
-    pub async fn open_listener(
+    pub(crate) async fn open_listener(
         &self,
         address: impl ToSocketAddrs,
         access: ClientAccess,

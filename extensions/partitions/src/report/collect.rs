@@ -13,7 +13,7 @@ use futures::future::join_all;
 use crate::error::Error;
 use crate::map::Map;
 use crate::report::assemble::{Responses, assemble};
-use crate::report::sample::{Page, Sample, SampleWithImpediments};
+use crate::report::sample::{Page, Sample};
 use crate::report::{HostState, Report};
 use crate::router::Router;
 
@@ -71,7 +71,7 @@ pub(crate) async fn collect(
 /// Returns all pages of a host as one page, or the state of a host that does not send them.
 async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<Page, HostState> {
     let context = &*router.context;
-    // Every release responds to a probe, and does so on the control lane.
+    // A probe uses the control lane, so an overloaded host responds too.
     context
         .presence_at(host, GroupId::ZERO)
         .await
@@ -79,25 +79,18 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
     let request_page = async |first| {
         let deadline = context.after(context.config.probe_timeout * PAGE_TIMEOUTS);
         let sample = Sample { first, with_sizes };
-        let page = match router
-            .call(host, SampleWithImpediments(sample), deadline)
-            .await
+        let response = router.call(host, sample, deadline).await;
+        let (mut page, impediments) = response.map_err(|_| HostState::NoStatistics)?;
+        for (replica, own) in page.replicas.iter_mut().zip(impediments) {
+            replica.impediments = own;
+        }
+        if page
+            .next
+            .is_some_and(|next| next <= first || page.replicas.is_empty())
         {
-            Ok((mut page, impediments)) => {
-                for (replica, own) in page.replicas.iter_mut().zip(impediments) {
-                    replica.impediments = own;
-                }
-                Some(page)
-            }
-            // A host of release 0.1.2 knows only the older procedure.
-            Err(Error::Refused { .. }) => router.call(host, sample, deadline).await.ok(),
-            Err(_) => None,
-        };
-        let makes_progress = |page: &Page| {
-            page.next
-                .is_none_or(|next| next > first && !page.replicas.is_empty())
-        };
-        page.filter(makes_progress).ok_or(HostState::NoStatistics)
+            return Err(HostState::NoStatistics);
+        }
+        Ok(page)
     };
     let mut all = request_page(GroupId::ZERO).await?;
     while let Some(first) = all.next {

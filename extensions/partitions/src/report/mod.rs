@@ -74,8 +74,7 @@ pub struct HostReport {
 pub enum HostState {
     /// The host has described its replicas.
     Up,
-    /// The host responds, but has not described its replicas. It runs an older program, or is
-    /// overloaded.
+    /// The host responds, but has not described its replicas. It is probably overloaded.
     NoStatistics,
     /// The host does not respond.
     Unreachable,
@@ -100,9 +99,8 @@ pub struct PartitionReport {
     /// The result of [`Partition::stuck_locks`](crate::Partition::stuck_locks), or 0 if no replica
     /// has reported it in time.
     pub stuck_locks: u64,
-    /// The reasons why the partition refuses requests although it has a leader. Hosts of release
-    /// 0.1.2 report none. Serde skips this field, so that programs of that release can decode a
-    /// report.
+    /// The reasons why the partition refuses requests although it has a leader. Serde skips this
+    /// field, because the client protocol sends it after the report.
     #[serde(skip)]
     pub impediments: Vec<Impediment>,
 }

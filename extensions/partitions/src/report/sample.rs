@@ -40,10 +40,6 @@ pub(crate) struct Sample {
     pub(super) with_sizes: bool,
 }
 
-/// A [`Sample`] whose response also has the impediments. Hosts of release 0.1.2 refuse it.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct SampleWithImpediments(pub(super) Sample);
-
 /// A host's description of itself and of some of its replicas.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Page {
@@ -148,11 +144,12 @@ impl ReplicaSample {
 }
 
 impl Procedure for Sample {
-    const ID: u16 = 40;
+    const ID: u16 = 43;
 
-    type Output = Page;
+    /// The page, and the impediments of each of its replicas.
+    type Output = (Page, Vec<Vec<Impediment>>);
 
-    async fn serve(self, router: &Router) -> Result<Page, Error> {
+    async fn serve(self, router: &Router) -> Result<Self::Output, Error> {
         let context = &*router.context;
         let mut replicas: Vec<(GroupId, ShardHandle)> = {
             let all = ignore_poison(context.replicas.read());
@@ -195,17 +192,6 @@ impl Procedure for Sample {
                 .filter(|_| context.leads(GroupId::ZERO));
         }
         page.shrink_to(context.rpc.frame_bytes_max().saturating_sub(HEADER_BYTES));
-        Ok(page)
-    }
-}
-
-impl Procedure for SampleWithImpediments {
-    const ID: u16 = 43;
-
-    type Output = (Page, Vec<Vec<Impediment>>);
-
-    async fn serve(self, router: &Router) -> Result<Self::Output, Error> {
-        let page = self.0.serve(router).await?;
         let impediments = page.impediments();
         Ok((page, impediments))
     }

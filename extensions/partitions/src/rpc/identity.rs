@@ -1,8 +1,8 @@
 //! [`IdentityCheck`]: keeps the hosts of another cluster of the same name off the channel between
 //! hosts.
 //!
-//! The identity of a partitioned cluster is its [`Lineage`]. Once all hosts run a program that
-//! knows lineages, each frame begins with the sender's lineage, and all other frames are dropped.
+//! The identity of a partitioned cluster is its [`Lineage`]. Once all hosts have agreed on
+//! version 2 of the map, each frame begins with the sender's lineage, and all other frames are dropped.
 //!
 //! ```text
 //!  u8       2
@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A host responds to a frame without a lineage with a *hello*. So a host that does not know of the
-//! upgrade yet learns of it, and a host on an empty disk learns the lineage. Both then resend their
+//! agreement yet learns of it, and a host on an empty disk learns the lineage. Both then resend their
 //! calls.
 //!
 //! A *lineage* is the part of the cluster ID that a recovery of the map keeps. The *map* is the
@@ -28,7 +28,7 @@ use crate::map::Map;
 use crate::map::machine::LatestMap;
 use crate::mutation::mutated;
 
-/// The first byte of a frame with a lineage. Programs before 0.1.3 drop such a frame.
+/// The first byte of a frame with a lineage.
 const VERSION: u8 = 2;
 /// The size of the version and the lineage.
 pub(super) const PREFIX_BYTES: usize = 1 + size_of::<Lineage>();
@@ -45,7 +45,7 @@ pub(crate) struct IdentityCheck {
 struct State {
     /// `None` on an empty host, and in a cluster that has no cluster ID yet.
     lineage: Option<Lineage>,
-    /// Whether another host has sent `lineage`, which shows that all hosts know lineages.
+    /// Whether another host has sent `lineage`, which shows that all hosts have a lineage.
     is_confirmed: bool,
     /// The hosts whose last frame had another lineage.
     foreign: BTreeSet<NodeId>,
@@ -89,8 +89,8 @@ impl IdentityCheck {
         }
     }
 
-    /// Returns the lineage that all frames must have, or `None` while a host may run a program
-    /// before 0.1.3.
+    /// Returns the lineage that all frames must have, or `None` until all hosts are known to
+    /// have a lineage.
     pub(crate) fn required(&self) -> Option<Lineage> {
         self.required_in(&self.state())
     }
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_without_lineage_pass_until_peer_confirms_upgrade() {
+    fn frames_without_lineage_pass_until_peer_confirms_lineage() {
         let check = IdentityCheck::new(Arc::default(), true);
         check.set_lineage(OWN);
         assert_eq!(

@@ -15,22 +15,17 @@ const VERSION: u8 = 1;
 /// The identity of one run of a host's partitions.
 ///
 /// In a call, it identifies the caller's run. In a response, it identifies the record of that
-/// caller's commands on the responding host. It is random, except that release 0.1.1 uses the index
-/// of the map log entry that recorded its start, and requires that of its callers.
+/// caller's commands on the responding host. It is random.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 #[serde(rename = "Life")]
 pub(crate) struct Incarnation(pub(crate) u64);
 
 impl Incarnation {
-    /// The bit that distinguishes a random incarnation from a log index.
+    /// The bit that a host of 0.1.3 requires in the incarnations of other hosts.
     const RANDOM: u64 = 1 << 63;
 
     pub(crate) const fn random(number: u64) -> Self {
         Self(number | Self::RANDOM)
-    }
-
-    pub(crate) const fn is_random(self) -> bool {
-        self.0 & Self::RANDOM != 0
     }
 }
 

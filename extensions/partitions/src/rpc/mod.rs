@@ -14,7 +14,7 @@ pub(crate) mod procedure;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -53,9 +53,6 @@ pub(crate) struct Rpc {
     pub(crate) identity: Arc<IdentityCheck>,
     frame_bytes_max: usize,
     incarnation: Incarnation,
-    /// The index of the map log entry that recorded this start. It identifies this host in commands
-    /// to hosts of release 0.1.1.
-    recorded_incarnation: OnceLock<Incarnation>,
     calls: Mutex<Calls>,
 }
 
@@ -112,17 +109,12 @@ impl Rpc {
             identity,
             frame_bytes_max,
             incarnation: Incarnation::random(random),
-            recorded_incarnation: OnceLock::new(),
             calls: Mutex::default(),
         }
     }
 
     pub(crate) const fn incarnation(&self) -> Incarnation {
         self.incarnation
-    }
-
-    pub(crate) fn set_recorded_incarnation(&self, incarnation: Incarnation) {
-        self.recorded_incarnation.get_or_init(|| incarnation);
     }
 
     /// Drops the channel, so that the host can open it again, and ends all pending calls.
@@ -206,8 +198,7 @@ impl Rpc {
     /// Delivers a response to its call, if the call is still pending.
     pub(crate) fn deliver_response(&self, from: NodeId, id: CallId, response: Response) {
         let mut calls = self.calls();
-        if (id.incarnation == self.incarnation
-            || self.recorded_incarnation.get() == Some(&id.incarnation))
+        if id.incarnation == self.incarnation
             && let Some(caller) = calls.waiting.remove(&(from, id.number))
         {
             let contact = Contact {
@@ -277,20 +268,6 @@ impl Rpc {
         body: Bytes,
         deadline: Time,
     ) -> Result<Response, Error> {
-        let incarnation = match kind {
-            Kind::Command { to: receiver, .. } if !receiver.is_random() => {
-                let unsynced = || {
-                    format!(
-                        "host {to} runs an old program, and this host has not synced the map yet"
-                    )
-                };
-                *self
-                    .recorded_incarnation
-                    .get()
-                    .ok_or_else(|| Error::unavailable(unsynced()))?
-            }
-            _ => self.incarnation,
-        };
         let (sender, mut response) = oneshot::channel();
         let (number, floor) = self.calls().register(to, sender);
         let _waiting = Waiting {
@@ -299,7 +276,7 @@ impl Rpc {
         };
         let frame = Head::Call {
             id: CallId {
-                incarnation,
+                incarnation: self.incarnation,
                 number,
             },
             floor,
@@ -331,7 +308,7 @@ impl Rpc {
                 None | Some(Err(_)) => break,
             }
         }
-        // A healthy host may be slow to execute a procedure, and an old host drops the call.
+        // A healthy host may be slow to execute a procedure.
         if !matches!(kind, Kind::Procedure(_)) {
             self.calls().contacts.insert(
                 to,

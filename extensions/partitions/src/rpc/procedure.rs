@@ -1,11 +1,11 @@
 //! [`Procedure`]: an idempotent RPC that a module defines with its own request and response types.
 //!
-//! A host that runs release 0.1.1 drops the frame of a procedure, so the call times out. A later
-//! host that does not know the procedure's id refuses the call.
+//! A host that does not know the procedure's id refuses the call.
 
 use consensus_api::{NodeId, Payload, Time};
 
 use crate::error::Error;
+use crate::retry::FailedAttempt;
 use crate::router::Router;
 use crate::rpc::message::Kind;
 use crate::shard::request::encode_with_header;
@@ -34,20 +34,31 @@ impl Router {
         request: P,
         deadline: Time,
     ) -> Result<P::Output, Error> {
+        Ok(self.attempt_call(host, request, deadline).await?)
+    }
+
+    /// Executes `request` like [`call`](Self::call), and also says whether `host` has responded.
+    pub(crate) async fn attempt_call<P: Procedure>(
+        &self,
+        host: NodeId,
+        request: P,
+        deadline: Time,
+    ) -> Result<P::Output, FailedAttempt> {
         if host == self.context.id {
-            return request.serve(self).await;
+            return Ok(request.serve(self).await?);
         }
         let body = encode_with_header(&[], &request).map_err(Error::unreadable)?;
         drop(request);
-        let response = self
+        let call = self
             .context
             .rpc
-            .call(host, Kind::Procedure(P::ID), body, deadline)
-            .await?;
-        P::Output::decode(response.outcome?).map_err(|error| {
+            .call(host, Kind::Procedure(P::ID), body, deadline);
+        let response = call.await.map_err(FailedAttempt::without_response)?;
+        let output = P::Output::decode(response.outcome?).map_err(|error| {
             Error::refused(format!(
                 "the response of host {host} does not decode: {error}"
             ))
-        })
+        });
+        Ok(output?)
     }
 }

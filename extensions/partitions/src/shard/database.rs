@@ -2,8 +2,7 @@
 //! transactions of the user's database, so a crash never separates them from the user's data.
 //!
 //! ```text
-//!  key u32::MAX            head: u8 format, then the agreed version, the metadata, and the times of the responses;
-//!                          in format 2, then the group of the last abandoned split
+//!  key u32::MAX            the head record, see `format::shard`
 //!  key u32::MAX - 1 - n    bucket n of the responses
 //! ```
 //!
@@ -24,21 +23,19 @@ use consensus_api::internal::database::{
 use consensus_api::internal::{Cancellation, lock};
 use consensus_api::{Failure, Index, LogTime};
 
+use crate::format::shard::{Head, decode_head, encode_head};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::apply::{Applying, UserState};
 use crate::shard::backend::Disk;
 use crate::shard::metadata::Metadata;
 use crate::shard::request::ShardCommand;
-use crate::shard::responses::{self, BUCKETS, Responses, Times};
+use crate::shard::responses::{BUCKETS, Responses};
 use crate::shard::usage::Usage;
 use crate::shard::{Shard, Storage};
 
 /// The key of the head record.
 const HEAD_KEY: u32 = u32::MAX;
-const FORMAT: u8 = 1;
-/// The format of a shard that has abandoned a split.
-const FORMAT_WITH_ABANDONED: u8 = 2;
 
 /// The user's database, with the shard's own state.
 struct ShardDatabase<S> {
@@ -151,24 +148,11 @@ impl OwnState {
         let Some(head) = user.record(HEAD_KEY)? else {
             return Ok(None);
         };
-        let (version, metadata, times): (u32, Metadata, Times) = match head.split_first() {
-            Some((&FORMAT, head)) => responses::decode(head)?,
-            Some((&FORMAT_WITH_ABANDONED, head)) => {
-                let (version, metadata, times, group) = responses::decode(head)?;
-                (
-                    version,
-                    Metadata {
-                        abandoned: Some(group),
-                        ..metadata
-                    },
-                    times,
-                )
-            }
-            _ => {
-                let cause = "the partition's records have an unknown format; use a newer program";
-                return Err(Failure(cause.to_owned()));
-            }
-        };
+        let Head {
+            version,
+            metadata,
+            times,
+        } = decode_head(&head)?;
         let mut responses = Responses::with_times(times);
         if !times.is_unused() {
             for bucket in 0..BUCKETS {
@@ -189,11 +173,7 @@ impl OwnState {
 
     /// Returns the head record, and the records of `buckets`.
     fn records(&self, buckets: impl Iterator<Item = u32>) -> Records {
-        let fields = (self.version, &self.metadata, self.responses.times());
-        let head = match self.metadata.abandoned {
-            None => responses::encode(&(FORMAT, fields)),
-            Some(group) => responses::encode(&(FORMAT_WITH_ABANDONED, fields, group)),
-        };
+        let head = encode_head(self.version, &self.metadata, self.responses.times());
         let buckets =
             buckets.map(|bucket| (bucket_key(bucket), self.responses.encode_bucket(bucket)));
         buckets.chain([(HEAD_KEY, head)]).collect()

@@ -60,7 +60,7 @@ pub(crate) enum ImportStage {
 
 /// The import that a shard has recorded.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Import {
+pub(crate) enum Import {
     /// No command of the user was applied since the entry with this index.
     Watching(Index),
     /// `chunks` stays empty on disk, where each chunk is applied at once.

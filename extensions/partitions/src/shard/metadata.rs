@@ -18,23 +18,23 @@ use crate::span::Span;
 /// The keys of a shard, and the progress of a split or an import. Snapshots and databases store
 /// this struct, so a new field needs a new format.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(super) struct Metadata {
+pub(crate) struct Metadata {
     /// The keys of the shard; `None` until it opens.
-    pub(super) span: Option<Span>,
+    pub(crate) span: Option<Span>,
     /// The new group of the sealed half, until that group has received the half.
-    pub(super) outgoing: Option<GroupId>,
+    pub(crate) outgoing: Option<GroupId>,
     /// The received part of the half with which the shard will open. On disk: the received part of
     /// the next page.
-    pub(super) incoming: Option<Incoming>,
+    pub(crate) incoming: Option<Incoming>,
     /// The received part of the old group's responses.
-    pub(super) incoming_responses: Option<Incoming>,
+    pub(crate) incoming_responses: Option<Incoming>,
     /// The first key of the next page that a new group on disk needs; `None` before the first page.
-    pub(super) next_key: Option<Key>,
-    pub(super) import: Option<Import>,
+    pub(crate) next_key: Option<Key>,
+    pub(crate) import: Option<Import>,
     /// The new group of the last split that was abandoned, in the old group and in that new group.
     /// Only a state on disk has this field, and its head record stores the field separately.
     #[serde(skip)]
-    pub(super) abandoned: Option<GroupId>,
+    pub(crate) abandoned: Option<GroupId>,
 }
 
 impl Metadata {

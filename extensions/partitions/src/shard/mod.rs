@@ -8,10 +8,6 @@
 //! At most one group serves a key, whatever any map says. A group gets keys only when it opens. A
 //! new group opens only with a half that an old group has sealed. The old group serves the sealed
 //! keys again only after the new group has recorded that it will never open.
-//!
-//! Release 0.1.1 has no exactly-once commands, imports or states on disk. A shard writes the
-//! snapshot format of that release until it has applied such a command, and a host proposes such a
-//! command only once all hosts are upgraded.
 
 mod apply;
 mod apply_import;
@@ -21,10 +17,10 @@ pub(crate) mod contents;
 pub(crate) mod database;
 pub(crate) mod factory;
 pub(crate) mod import;
-mod metadata;
+pub(crate) mod metadata;
 pub(crate) mod once;
 pub(crate) mod request;
-mod responses;
+pub(crate) mod responses;
 pub(crate) mod size;
 mod snapshot;
 #[cfg(test)]

@@ -47,7 +47,7 @@ const BUCKET_SHIFT: u32 = u128::BITS - BUCKETS.ilog2();
 
 /// The recent exactly-once commands of a shard, with their responses.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Responses {
+pub(crate) struct Responses {
     times: Times,
     clients: BTreeMap<u128, Client>,
     /// The clients, by the time of their newest request.
@@ -61,7 +61,7 @@ pub(super) struct Responses {
 
 /// The clock and the floor of a table, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub(super) struct Times {
+pub(crate) struct Times {
     /// A running maximum of log time, because the table continues in another log after a split. 0
     /// until the table is used.
     now_ms: u64,
@@ -98,13 +98,13 @@ pub(super) enum Admission {
 
 impl Times {
     /// Returns true if the table has never seen a command or an import.
-    pub(super) const fn is_unused(self) -> bool {
+    pub(crate) const fn is_unused(self) -> bool {
         self.now_ms == 0
     }
 }
 
 impl Responses {
-    pub(super) const fn times(&self) -> Times {
+    pub(crate) const fn times(&self) -> Times {
         self.times
     }
 
@@ -209,12 +209,12 @@ impl Responses {
 
 /// The encodings: of the whole table for snapshots and splits, and of each bucket for a database.
 impl Responses {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         encode(&(self.times, &self.clients))
     }
 
     /// Decodes a table. All its buckets count as changed.
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Failure> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Failure> {
         let (times, clients) = decode(bytes)?;
         let mut table = Self {
             changed_buckets: u64::MAX,
@@ -266,13 +266,13 @@ fn record_bytes(response: Option<&Bytes>) -> usize {
 }
 
 /// Encodes a part of a shard's own state.
-pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(value)
         .expect("the shard's own types have known lengths, so they always encode")
 }
 
 /// Decodes a part of a shard's own state.
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
         _ => Err(Failure(

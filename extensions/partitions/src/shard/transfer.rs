@@ -144,7 +144,7 @@ pub(crate) enum Progress {
 
 /// The chunks of a byte string that a new group has received so far.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Incoming {
+pub(crate) struct Incoming {
     #[serde(rename = "parcel")]
     pub(super) manifest: Manifest,
     #[serde(rename = "pieces")]

@@ -17,7 +17,6 @@ use super::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::map::change::Change;
-use crate::map::machine::RUNS_RELEASE;
 use crate::map::placement::Stage;
 use crate::map::recovery::{Piece, RecoveryStep};
 use crate::{Error, Map, RecoveryPlan};
@@ -34,7 +33,7 @@ on_each_engine! {
     lost_group_of_split_is_filled_from_healthy_parent => lost_new_group,
     interrupted_recovery_of_split_is_resumed => interrupted,
     returning_lost_hosts_serve_no_old_data => returning_hosts,
-    cluster_with_lost_hosts_of_old_release_is_recovered => old_release,
+    cluster_whose_lost_host_blocks_version_is_recovered => version_not_agreed,
 }
 
 fn sources(plan: &RecoveryPlan) -> Vec<Option<u64>> {
@@ -374,18 +373,26 @@ pub(super) fn returning_hosts(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// The lost hosts have never run this program, so the map, which has a quorum, cannot agree on its
-/// version.
-fn old_release(engine: TestEngine) -> Violations {
-    RUNS_RELEASE.set(true);
-    let mut world = two_partitions(engine, 61);
-    lose(&mut world, &[1, 2, 3, 4, 5]);
-    RUNS_RELEASE.set(false);
-    (1..=3).for_each(|host| world.sim.start(host));
-    world.run_ok_on(1, async |actor| actor.partitions.ready().await);
-    world.sim.run_for(5 * SECOND);
-    assert!(!world.sim.app(1).unwrap().partitions.context().is_upgraded());
-    let plan = world.recover(2, &[4, 5]);
+/// A lost host has never run, so the map, which has a quorum, cannot agree on its version.
+fn version_not_agreed(engine: TestEngine) -> Violations {
+    let mut world = World::new(engine, 61, ClusterSpec::quiet(6));
+    world.sim.crash(6);
+    world.write_all(1);
+    world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
+    world.move_partition("i", &[(1, 4), (2, 5)]);
+    world.write_all(1);
+    lose(&mut world, &[4, 5]);
+    assert!(
+        !world
+            .sim
+            .app(1)
+            .unwrap()
+            .partitions
+            .context()
+            .latest
+            .has_recovery_steps()
+    );
+    let plan = world.recover(2, &[4, 5, 6]);
     assert_eq!(
         (plan.map.is_some(), sources(&plan)),
         (true, vec![Some(3)]),

@@ -102,7 +102,7 @@ fn drained_initial_member(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// Hosts of version 0.1.1 record such splits.
+/// The log of a map from 0.1.1 may hold such a split.
 fn majority_as_initial_members(engine: TestEngine) -> Violations {
     let mut world = without_host_3(engine, 22);
     let split = Change::Split {

@@ -18,6 +18,7 @@ use futures::future::{join, join_all};
 use node::{ReadLevel, SharedMemoryLog};
 use quorate::{Host, Raft};
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use super::actors::all_keys;
@@ -218,7 +219,7 @@ async fn remote_counters_across_splits_moves_and_kills_count_once() {
             client.reachable_hosts() == [2, 3, 4].map(NodeId) && client.map().hosts().count() == 3
         })
         .await;
-        let admin = client.admin().unwrap();
+        let admin = crate::internal::remote_admin(&client).unwrap();
         WAIT.until("a report through the new addresses", async || {
             admin.report().await
         })
@@ -371,14 +372,17 @@ async fn remote_client_with_unreachable_hosts_uses_any_host() {
         let config = ClientListenerConfig::default()
             .advertised_address(Some(silent.local_addr().unwrap().to_string()));
         *listener = config
-            .open_on_host("127.0.0.1:0", host, ClientAccess::default())
-            .await
+            .serve_host(
+                TcpListener::bind("127.0.0.1:0").await.unwrap(),
+                host,
+                ClientAccess::default(),
+            )
             .unwrap();
         partitions.serve(listener).unwrap();
     }
     let client = cluster.connect(ClientCredentials::default()).await.unwrap();
     silent.set_nonblocking(true).unwrap();
-    let silent = tokio::net::TcpListener::from_std(silent).unwrap();
+    let silent = TcpListener::from_std(silent).unwrap();
     let _probe = timeout(LONG, silent.accept())
         .await
         .expect("the client probes the advertised address");
@@ -450,12 +454,11 @@ async fn host_refuses_unknown_requests_and_other_clusters() {
 
     let config = ClientListenerConfig::default();
     let bare = config
-        .open_on_host(
-            "127.0.0.1:0",
+        .serve_host(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
             &cluster.members[&1].host,
             ClientAccess::default(),
         )
-        .await
         .unwrap();
     let builder = RemotePartitions::<Table>::builder("table", [bare.local_addr().to_string()]);
     assert_refused(builder.connect().await, "does not serve \"partitions\"");

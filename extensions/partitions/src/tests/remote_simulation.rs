@@ -417,6 +417,24 @@ fn remote_query_during_outage_returns_most_informative_error() {
 }
 
 #[test]
+fn remote_command_on_full_disks_returns_that_cause() {
+    let mut world = super::retries::world_with_full_disks();
+    let ports = Ports::default();
+    ports.open_all(&mut world.sim);
+    let outcomes = world.on(4, async move |actor| {
+        let client = ports.connect(&actor.process, u64::MAX).await.unwrap();
+        let append = || Append(vec!["a".into()], 2);
+        [
+            client.propose(append()).await,
+            client.propose_at_most_once(append()).await,
+        ]
+    });
+    for outcome in outcomes {
+        assert_eq!(outcome, Err(Error::unavailable("the disk is full")));
+    }
+}
+
+#[test]
 fn remote_client_with_wrong_clock_uses_time_of_hosts() {
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
     let mut world = World::filled(Raft, 1, ClusterSpec::quiet(5));

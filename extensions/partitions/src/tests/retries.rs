@@ -1,12 +1,14 @@
-//! Retries on a host: an error never denies the effect of an earlier attempt.
+//! Retries on a host: an error never denies the effect of an earlier attempt, and names the
+//! cause that a replica has reported.
 
 use std::future::ready;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use consensus_api::internal::RetrySafety;
 
+use super::table::Append;
 use super::world::TestEngine::Raft;
-use super::world::{ClusterSpec, World};
+use super::world::{ClusterSpec, SECOND, World};
 use crate::Error;
 
 #[test]
@@ -47,4 +49,33 @@ fn operation_refused_after_lost_response_has_unknown_outcome() {
             .await
     });
     assert_eq!(outcome, Err(Error::unknown("no such host")));
+}
+
+/// Returns four hosts, of which hosts 1 to 3 have the only partition, and full disks.
+pub(super) fn world_with_full_disks() -> World {
+    let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
+    world.sim.run_for(5 * SECOND);
+    for host in 1..=3 {
+        assert!(world.sim.limit_free_space(host, 0));
+    }
+    // A log notices the full disk at a write.
+    let _ = world.on(1, async |actor| {
+        actor
+            .partitions
+            .propose(Append(vec![vec![b'a'; 200_000].into()], 1))
+            .await
+    });
+    world
+}
+
+#[test]
+fn unreachable_replica_does_not_hide_full_disk() {
+    let mut world = world_with_full_disks();
+    let leader = world.leader_of(crate::Map::FIRST_GROUP);
+    world.sim.sever(4, leader % 3 + 1);
+    world.sim.run_for(SECOND);
+    let outcome = world.on(4, async |actor| {
+        actor.partitions.propose(Append(vec!["a".into()], 2)).await
+    });
+    assert_eq!(outcome, Err(Error::unavailable("the disk is full")));
 }

@@ -14,12 +14,13 @@ use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::lock_report::{LockDecision, LockInfo, LockList, LockPlan, PlannedLock};
 use crate::mutation::mutated;
+use crate::name::Attempt;
 use crate::protocol::{
     Answer, HeldKey, LISTED_LOCKS_MAX, LockRecord, Query, Resolution, Step, Verdict,
 };
 use crate::range::RangePart;
 use crate::route::Freshness;
-use crate::time::HybridTime;
+use crate::time::{HybridTime, millis};
 
 /// Maximum number of partitions whose locks are requested concurrently.
 const QUERIES_IN_FLIGHT_MAX: usize = 64;
@@ -236,6 +237,28 @@ impl Coordinator {
                 .collect::<Result<(), _>>()?;
         }
         Ok(resolvable.len())
+    }
+
+    /// Returns true unless discarding the writes of `attempt` would be a resolution by force. Aborts
+    /// an undecided attempt that is older than `lock_timeout`, as any request that waits for its
+    /// locks would.
+    pub(crate) async fn may_discard(&self, attempt: &Attempt) -> bool {
+        // A resolution by force first waits for the primary for longer than `lock_timeout`. So the
+        // usual release after a conflict costs no further request.
+        let age_ms = self
+            .now()
+            .wall()
+            .millis_since(attempt.name.created_at.wall());
+        if age_ms < millis(self.config.lock_timeout) {
+            return true;
+        }
+        // A decision is final, so any replica can report it.
+        let deadline = self.short_deadline();
+        let verdict = match self.query_decision(attempt, Freshness::Any, deadline).await {
+            Ok(Some(verdict)) => Ok(verdict),
+            _ => self.abort(attempt, deadline).await,
+        };
+        verdict.is_ok_and(|verdict| verdict.time_of(attempt).is_none())
     }
 
     /// Asks the primary again, because it may have returned since the plan. Discards writes without

@@ -52,6 +52,8 @@ use crate::time::{sleep_until, within};
 /// Upper bound of the first backoff. The bound doubles with each retry, up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const BACKOFF_MAX: Duration = Duration::from_millis(128);
+/// Time after a deadline in which the route can still return why its attempts have failed.
+const CAUSE_DELAY_MAX: Duration = Duration::from_millis(10);
 
 /// One list for each partition, sorted by group.
 type ByGroup<L> = SmallVec<[(GroupId, L); 2]>;
@@ -223,9 +225,13 @@ impl Coordinator {
             reason: "the partition did not respond in time".into(),
         };
         let deadline = deadline.max(self.short_deadline());
-        within(&*self.clock, deadline, self.route.propose(command))
-            .await
-            .ok_or_else(timeout_error)?
+        within(
+            &*self.clock,
+            deadline + CAUSE_DELAY_MAX,
+            self.route.propose(command, deadline),
+        )
+        .await
+        .ok_or_else(timeout_error)?
     }
 
     /// Proposes an idempotent step whose response is [`Reply::Done`].
@@ -282,7 +288,8 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Answer, Error> {
         let deadline = deadline.max(self.short_deadline());
-        let response = within(&*self.clock, deadline, self.route.query(query, freshness)).await;
+        let response = self.route.query(query, freshness, deadline);
+        let response = within(&*self.clock, deadline + CAUSE_DELAY_MAX, response).await;
         let response = response
             .ok_or_else(|| Error::unavailable("the partition did not respond in time"))?
             .map_err(Error::of_route)?;

@@ -334,28 +334,15 @@ impl Coordinator {
         lease_ms: u64,
         deadline: Time,
     ) -> Result<(), Error> {
-        let send = |RangePart { keys, .. }| async move {
-            let moment = timestamp;
+        let send = |RangePart { keys, .. }| {
             let step = Step::ScopedHold {
-                keys: keys.clone(),
+                keys,
                 id,
-                moment,
+                moment: timestamp,
                 lease_ms,
                 scope: scope.clone(),
             };
-            match self.execute(step, deadline).await {
-                // A host of release 0.1.2 knows only holds of whole partitions.
-                Err(Error::Refused { .. }) => {
-                    let step = Step::Hold {
-                        keys,
-                        id,
-                        moment,
-                        lease_ms,
-                    };
-                    self.execute(step, deadline).await
-                }
-                held => held,
-            }
+            self.execute(step, deadline)
         };
         self.for_all_parts(&scope.range, deadline, send)
             .await

@@ -7,13 +7,14 @@
 //!
 //! A *coordinator* runs the transactions and reads of one host or remote client.
 
-mod policy;
+pub(crate) mod policy;
 mod route;
 
 use std::io;
 
 use client::{ClientAccess, ClientListener};
 use consensus_api::Payload;
+use quorate_partitions::internal::open_listener;
 use quorate_partitions::{Partitions, RemotePartitions};
 use tokio::net::ToSocketAddrs;
 
@@ -67,11 +68,8 @@ impl Table {
         address: impl ToSocketAddrs,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        let listener = self
-            .local_partitions()
-            .map_err(io::Error::other)?
-            .open_listener(address, access)
-            .await?;
+        let partitions = self.local_partitions().map_err(io::Error::other)?;
+        let listener = open_listener(partitions, address, access).await?;
         self.serve(&listener).map_err(io::Error::other)?;
         Ok(listener)
     }

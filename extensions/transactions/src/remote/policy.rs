@@ -4,6 +4,7 @@
 //! A *coordinator* runs the transactions and reads of one host or remote client. A *hold* is a
 //! lease that keeps a timestamp readable.
 
+use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,11 +15,14 @@ use quorate_partitions::{ClientPolicy, Error as RouteError};
 use serde::{Deserialize, Serialize};
 
 use crate::config::TableConfig;
-use crate::protocol::{Command, Step};
+use crate::protocol::{Command, LoadAction, Resolution, Step};
 use crate::table::Table;
 use crate::tablet::Tablet;
 use crate::time::millis;
 use crate::turn_protocol::TurnRequest;
+
+const OLD_LOAD: &str = "a client before 0.1.3 cannot restore or load a table, because it lets transactions commit again; upgrade the client";
+const FORCED_LOCK: &str = "the transaction that holds the lock may have committed, and only a client that may administer can discard its writes by force";
 
 /// The options that every coordinator of a table must share. Hosts send them to clients of any
 /// version: add variants at the end.
@@ -97,7 +101,7 @@ const fn permission_of(step: &Step) -> Permission {
 }
 
 /// The policy of a host for the commands of remote tables.
-pub(super) struct TablePolicy(pub(super) Table);
+pub(crate) struct TablePolicy(pub(crate) Table);
 
 impl ClientPolicy<Tablet> for TablePolicy {
     fn permission(&self, command: &Command) -> Permission {
@@ -107,6 +111,50 @@ impl ClientPolicy<Tablet> for TablePolicy {
             Permission::Write
         };
         permission_of(&command.step).max(of_resolutions)
+    }
+
+    /// Refuses the unsafe commands of clients before 0.1.3, which nothing else distinguishes from
+    /// later clients.
+    fn check(
+        &self,
+        command: &Command,
+        granted: Permission,
+    ) -> BoxFuture<'_, Result<(), RouteError>> {
+        let refused = |reason: &str| {
+            Err(RouteError::Refused {
+                reason: reason.to_owned(),
+            })
+        };
+        match (&command.step, &command.resolutions[..]) {
+            (
+                Step::Load {
+                    action: LoadAction::Begin(_),
+                    ..
+                },
+                _,
+            ) => Box::pin(ready(refused(OLD_LOAD))),
+            // Such a client forces a lock with the command that also ends an aborted attempt.
+            (
+                Step::Collect(_),
+                [
+                    Resolution::Finish {
+                        attempt,
+                        committed: None,
+                        ..
+                    },
+                ],
+            ) if granted < Permission::Administer => {
+                let attempt = attempt.clone();
+                Box::pin(async move {
+                    if self.0.coordinator().may_discard(&attempt).await {
+                        Ok(())
+                    } else {
+                        refused(FORCED_LOCK)
+                    }
+                })
+            }
+            _ => Box::pin(ready(Ok(()))),
+        }
     }
 
     /// Replaces the client's limits by those of this host, so that no client changes how long the

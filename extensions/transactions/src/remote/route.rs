@@ -10,7 +10,7 @@ use client::Permission;
 use consensus_api::{GroupId, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_partitions::internal::HostChannel;
+use quorate_partitions::internal::{HostChannel, RequestsUntil, remote_admin};
 use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions, Span};
 
 use crate::protocol::{Answer, Command, Query, Reply, Step};
@@ -34,7 +34,7 @@ impl Route for RemoteRoute {
     }
 
     fn admin(&self) -> Option<PartitionsAdmin> {
-        self.0.admin()
+        remote_admin(&self.0)
     }
 
     fn led(&self) -> Vec<Bytes> {
@@ -42,12 +42,12 @@ impl Route for RemoteRoute {
     }
 
     fn turn_host(&self, key: &[u8]) -> Option<Arc<dyn TurnHost>> {
-        Some(Arc::new(self.0.channel_for(key)?))
+        Some(Arc::new(HostChannel::open(&self.0, key)?))
     }
 
     /// Sends the command at most once. After an unknown outcome the coordinator asks the primary
     /// partition.
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+    fn propose(&self, command: Command, deadline: Time) -> BoxFuture<'_, Result<Reply, Error>> {
         async move {
             // A client that may only read cannot resolve the locks that it finds. The coordinator
             // drops the resolutions and retries, and a host resolves the locks meanwhile.
@@ -55,16 +55,19 @@ impl Route for RemoteRoute {
                 let reason = "a key is locked, and this client may not resolve locks".to_owned();
                 return Err(Error::Unavailable { reason });
             }
-            self.0.propose_at_most_once(command).await
+            self.0.propose_until(command, deadline).await
         }
         .boxed()
     }
 
-    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
-        match freshness {
-            Freshness::Any => self.0.query_stale(query).boxed(),
-            Freshness::Linearizable => self.0.query(query).boxed(),
-        }
+    fn query(
+        &self,
+        query: Query,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> BoxFuture<'_, Result<Answer, Error>> {
+        let is_stale = freshness == Freshness::Any;
+        self.0.query_until(query, is_stale, deadline).boxed()
     }
 }
 

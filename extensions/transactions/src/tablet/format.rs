@@ -1,6 +1,11 @@
 //! The earlier snapshot formats. A tablet writes such a format until all members of its group
 //! support the next version.
 //!
+//! | format | fixture |
+//! |---|---|
+//! | 0 | `tests/released/data/0896e3d/transactions.tar.xz` |
+//! | 1 | `tests/released/data/15e0f06/tables.tar.xz`, and `data/1b52a1fe` beside this file |
+//!
 //! A *tablet* is the part of a table in one partition. A *hold* is a lease that keeps a timestamp
 //! readable.
 
@@ -13,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::TransactionName;
 use crate::protocol::Lease;
-use crate::tablet::holds::Holds1;
+use crate::tablet::holds::{Hold, Holds};
 use crate::tablet::load::Load;
 use crate::tablet::locks::Locks;
 use crate::tablet::outcomes::Outcomes;
@@ -21,7 +26,7 @@ use crate::tablet::queues::Queues;
 use crate::tablet::range_locks::RangeLocks;
 use crate::tablet::versions::Versions;
 use crate::tablet::{Tablet, ord_map};
-use crate::time::HybridClock;
+use crate::time::{HybridClock, HybridTime};
 
 /// A [`Tablet`] without the fields that only commands of version 1 fill.
 #[derive(Serialize, Deserialize)]
@@ -115,6 +120,25 @@ impl From<Tablet1> for Tablet {
             alarms: old.alarms,
             load: old.load,
             ..old.base.into()
+        }
+    }
+}
+
+/// The [`Holds`] in a snapshot of version 1, which has no scopes.
+#[derive(Serialize, Deserialize)]
+struct Holds1(BTreeMap<HybridTime, Hold>);
+
+impl From<Holds> for Holds1 {
+    fn from(holds: Holds) -> Self {
+        Self(holds.by_timestamp)
+    }
+}
+
+impl From<Holds1> for Holds {
+    fn from(Holds1(by_timestamp): Holds1) -> Self {
+        Self {
+            by_timestamp,
+            scopes: BTreeMap::new(),
         }
     }
 }

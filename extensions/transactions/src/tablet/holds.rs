@@ -22,33 +22,14 @@ use crate::time::HybridTime;
 /// The held timestamps of a tablet. A *holder* is a long scan or a backup, and has a random ID.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Holds {
-    by_timestamp: BTreeMap<HybridTime, Hold>,
+    pub(super) by_timestamp: BTreeMap<HybridTime, Hold>,
     /// The scope of each holder, by its ID. A holder without a scope is a reader of all keys.
-    scopes: BTreeMap<u64, HoldScope>,
-}
-
-/// The [`Holds`] in a snapshot of version 1, which has no scopes.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Holds1(BTreeMap<HybridTime, Hold>);
-
-impl From<Holds> for Holds1 {
-    fn from(holds: Holds) -> Self {
-        Self(holds.by_timestamp)
-    }
-}
-
-impl From<Holds1> for Holds {
-    fn from(Holds1(by_timestamp): Holds1) -> Self {
-        Self {
-            by_timestamp,
-            scopes: BTreeMap::new(),
-        }
-    }
+    pub(super) scopes: BTreeMap<u64, HoldScope>,
 }
 
 /// One held timestamp, which several holders may share.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
-struct Hold {
+pub(super) struct Hold {
     /// The lease of each holder, by its random ID.
     leases: BTreeMap<u64, Lease>,
     /// The collected versions that are visible at the held timestamp.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, NodeId};
+use consensus_api::{GroupId, NodeId, Time};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
 use quorate_partitions::{Error, Span};
@@ -237,7 +237,7 @@ impl FaultyRoute {
             };
             if let Some(command) = command {
                 let route = self.route.clone();
-                tokio::spawn(async move { route.propose(command).await });
+                tokio::spawn(async move { route.propose(command, Time::MAX).await });
             }
         }
     }
@@ -271,7 +271,7 @@ impl Route for FaultyRoute {
         }))
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+    fn propose(&self, command: Command, deadline: Time) -> BoxFuture<'_, Result<Reply, Error>> {
         if command.step.version() > 0 && self.command_faults.lock().unwrap().is_version_0 {
             self.command_faults.lock().unwrap().refused += 1;
             return async {
@@ -282,14 +282,14 @@ impl Route for FaultyRoute {
             .boxed();
         }
         let Some(fault) = self.choose_fault(&command) else {
-            return self.route.propose(command);
+            return self.route.propose(command, deadline);
         };
         async move {
             let delay = |command| self.command_faults.lock().unwrap().late.push(command);
             match fault {
                 CommandFault::Delay => delay(command),
                 CommandFault::Repeat => {
-                    let reply = self.route.propose(command.clone()).await;
+                    let reply = self.route.propose(command.clone(), deadline).await;
                     // Partitions guarantee that a rejected command is never applied later.
                     // A name from the future gets no record, and relies on that.
                     if reply
@@ -300,10 +300,10 @@ impl Route for FaultyRoute {
                     }
                     return reply;
                 }
-                CommandFault::LoseResponse => drop(self.route.propose(command).await),
+                CommandFault::LoseResponse => drop(self.route.propose(command, deadline).await),
                 CommandFault::CrashBefore => self.crash().await,
                 CommandFault::CrashAfter => {
-                    let _ = self.route.propose(command).await;
+                    let _ = self.route.propose(command, deadline).await;
                     self.crash().await;
                 }
             }
@@ -314,7 +314,12 @@ impl Route for FaultyRoute {
         .boxed()
     }
 
-    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn query(
+        &self,
+        query: Query,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> BoxFuture<'_, Result<Answer, Error>> {
         let mut command_faults = self.command_faults.lock().unwrap();
         if let (Query::Read { keys, moment: None }, Freshness::Any) = (&query, freshness) {
             command_faults.keys_read += keys.len();
@@ -327,7 +332,7 @@ impl Route for FaultyRoute {
             if !delay.is_zero() {
                 self.process.sleep(delay).await;
             }
-            self.route.query(query, freshness).await
+            self.route.query(query, freshness, deadline).await
         }
         .boxed()
     }

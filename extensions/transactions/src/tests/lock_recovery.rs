@@ -1,11 +1,15 @@
 //! Tests of the listing and the resolution of locks whose primary partition is lost.
 
+use client::Permission;
+use quorate_partitions::ClientPolicy;
+
 use super::clients::{Plan, key};
 use super::faulty_route::CommandFault;
 use super::scripted::{SECOND, same_lists, world};
 use super::world::{Backend, World};
-use crate::protocol::{Command, Step};
-use crate::{Error, LockDecision, LockPlan};
+use crate::protocol::{Command, HeldKey, Resolution, Step};
+use crate::remote::policy::TablePolicy;
+use crate::{Error, LockDecision, LockInfo, LockPlan};
 
 /// Leaves two locks in the partition of key 8, and takes the quorum of their primary away. The
 /// transaction that has locked key 8 has committed, and the transaction that has locked key 10 has
@@ -174,4 +178,54 @@ fn partition_without_quorum_lists_locks_from_survivor_and_resolves_none() {
         world.on(4, async move |app| app.table.resolve_locks(&plan).await),
         Ok(0)
     );
+}
+
+/// Returns whether a host admits the command with which a client of 0.1.2 discards `lock`.
+fn admits_discard(world: &mut World, lock: &LockInfo, granted: Permission) -> bool {
+    let HeldKey { key, holder } = lock.held_key();
+    let command = Command {
+        limits: world.scenario.config().limits(),
+        resolutions: vec![Resolution::Finish {
+            attempt: holder,
+            keys: [key.clone()].into(),
+            committed: None,
+        }],
+        step: Step::Collect(key),
+    };
+    world.on(3, async move |app| {
+        TablePolicy(app.table)
+            .check(&command, granted)
+            .await
+            .is_ok()
+    })
+}
+
+#[test]
+fn writer_discards_old_lock_only_if_primary_confirms_abort() {
+    let mut world = world_with_lost_primary();
+    let locks = world
+        .on(3, async |app| app.table.locks().await)
+        .unwrap()
+        .locks;
+    let [committed, undecided] = &locks[..] else {
+        panic!("{locks:?}");
+    };
+    assert!(!admits_discard(&mut world, committed, Permission::Write));
+    assert!(!admits_discard(&mut world, undecided, Permission::Write));
+    assert!(admits_discard(
+        &mut world,
+        undecided,
+        Permission::Administer
+    ));
+
+    // The coordinator of a young attempt releases its locks without the primary.
+    let young = LockInfo {
+        holder: world.on(3, async |app| app.table.name(key(2))),
+        ..undecided.clone()
+    };
+    assert!(admits_discard(&mut world, &young, Permission::Write));
+
+    world.model.stall(&key(0), std::time::Duration::ZERO);
+    assert!(admits_discard(&mut world, undecided, Permission::Write));
+    assert!(!admits_discard(&mut world, committed, Permission::Write));
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, GroupId, Index, LogTime, NodeId, Queryable, StateMachine};
+use consensus_api::{ApplyContext, GroupId, Index, LogTime, NodeId, Queryable, StateMachine, Time};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
 use quorate_partitions::{Error, KeyRange, Partition, Span, stable_hash};
@@ -227,7 +227,7 @@ impl Route for ModelRoute {
             .collect()
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
+    fn propose(&self, command: Command, _: Time) -> BoxFuture<'_, Result<Reply, Error>> {
         async move {
             self.simulate_latency().await;
             let keys = command.keys().cloned().collect::<Vec<_>>();
@@ -255,7 +255,12 @@ impl Route for ModelRoute {
         .boxed()
     }
 
-    fn query(&self, query: Query, freshness: Freshness) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn query(
+        &self,
+        query: Query,
+        freshness: Freshness,
+        _: Time,
+    ) -> BoxFuture<'_, Result<Answer, Error>> {
         async move {
             let is_linearizable = freshness == Freshness::Linearizable;
             if is_linearizable || self.below(4) == 0 {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consensus_api::Time;
 use testkit::hosts::Process;
 
 use super::history::{Property, Violation, require};
@@ -56,7 +57,9 @@ pub(super) fn abandon_ticket(world: &mut World, ticket: u64) {
         step,
     };
     world
-        .on(1, async move |app| app.route.propose(command).await)
+        .on(1, async move |app| {
+            app.route.propose(command, Time::MAX).await
+        })
         .unwrap();
 }
 

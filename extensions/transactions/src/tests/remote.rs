@@ -5,15 +5,19 @@ use std::time::Duration;
 
 use ::tests::ClusterSetup;
 use ::tests::skewed_clock::SkewedClock;
+use ::tests::wait::eventually;
 use bytes::Bytes;
 use client::{ClientAccess, ClientListener, Permission, Secret};
 use consensus_api::LogTime;
 use futures::future::join_all;
 use quorate::Raft;
+use quorate_partitions::internal::HostChannel;
 use quorate_partitions::{KeyRange, Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
 
 use crate::name::Attempt;
-use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
+use crate::protocol::{
+    Access, Command, Limits, LoadAction, Reply, Resolution, Step, Verdict, Write,
+};
 use crate::route::TurnHost;
 use crate::turn_protocol::{Claim, TurnAction, TurnRequest, TurnResponse};
 use crate::{
@@ -103,6 +107,14 @@ async fn send(
     client: &RemotePartitions<Tablet>,
     step: Step,
 ) -> Result<Reply, quorate_partitions::Error> {
+    send_with(client, Vec::new(), step).await
+}
+
+async fn send_with(
+    client: &RemotePartitions<Tablet>,
+    resolutions: Vec<Resolution>,
+    step: Step,
+) -> Result<Reply, quorate_partitions::Error> {
     let limits = Limits {
         clock_ahead_max_ms: u64::MAX,
         history_ms: 0,
@@ -114,7 +126,7 @@ async fn send(
         match client
             .propose_at_most_once(Command {
                 limits,
-                resolutions: Vec::new(),
+                resolutions: resolutions.clone(),
                 step: step.clone(),
             })
             .await
@@ -349,7 +361,7 @@ async fn request_for_turn_is_granted_only_to_writer() {
     let channel = async |permission| {
         let client = builder(&members, permission).connect().await.unwrap();
         (
-            client.channel_for(b"a").unwrap(),
+            HostChannel::open(&client, b"a").unwrap(),
             client.clock().now() + LONG,
         )
     };
@@ -464,4 +476,83 @@ async fn name_in_restored_backup_does_not_commit_again() {
         Err(Error::Forgotten { .. })
     ));
     assert_eq!(increment(&new).await, Ok(2));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn forced_lock_and_load_of_old_client_are_refused() {
+    let members = start().await;
+    let table = &members[0].table;
+    let writer = builder(&members, Permission::Write)
+        .connect()
+        .await
+        .unwrap();
+    let attempt = Attempt {
+        name: table.name("a"),
+        number: 1,
+    };
+    let commit = Step::Commit {
+        attempt: attempt.clone(),
+        after: table.now(),
+        accesses: Vec::new(),
+        prepared: ["z".into()].into(),
+        encoded_result: Bytes::new(),
+    };
+    let reply = send(&writer, commit).await;
+    assert!(
+        matches!(reply, Ok(Reply::Decided(Verdict::Committed(_)))),
+        "{reply:?}"
+    );
+    // A client forces a lock only after it has waited for longer than `lock_timeout`.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let discard = Resolution::Finish {
+        attempt,
+        keys: ["z".into()].into(),
+        committed: None,
+    };
+    let error = send_with(&writer, vec![discard], Step::Collect("z".into()))
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("by force") && !error.may_have_happened(),
+        "{error}"
+    );
+
+    let operator = builder(&members, Permission::Administer)
+        .connect()
+        .await
+        .unwrap();
+    let begin = Step::Load {
+        keys: ["z".into()].into(),
+        id: 1,
+        action: LoadAction::Begin(table.now()),
+    };
+    let error = send(&operator, begin).await.unwrap_err();
+    assert!(error.to_string().contains("upgrade the client"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remote_read_without_quorum_names_missing_leader() {
+    let members = start().await;
+    increment(&members[0].table).await.unwrap();
+    let config = RemoteConfig::default().request_timeout(Duration::from_secs(2));
+    let connect = async || {
+        builder(&members, Permission::Read)
+            .config(config.clone())
+            .connect()
+            .await
+            .ok()
+    };
+    let table = Table::remote(eventually("a connection", connect).await).unwrap();
+    join_all(
+        members[1..]
+            .iter()
+            .map(|member| member.partitions.shutdown()),
+    )
+    .await;
+    // A request waits in the replica until that replica has noticed the loss of its leader.
+    eventually("the cause", async || {
+        let error = table.read(["a"]).await.err();
+        error.is_some_and(|error| error.to_string().contains("leader"))
+    })
+    .await;
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::{LogTime, Raw};
+use consensus_api::{LogTime, Raw, Time};
 use testkit::hosts::WALL_START;
 
 use super::clients::{Failure, KEYS, Plan, key, lists};
@@ -180,7 +180,10 @@ pub(super) fn prepare_and_commit_after_abort_have_no_effect() {
         append(&mut world, 1, number, &PARTITION_KEYS).unwrap();
         world.sim.run_for(SECOND / 10);
         let late = world.command_faults().late.pop().unwrap();
-        let reply = world.on(2, |app| async move { app.route.propose(late).await });
+        let reply = world.on(
+            2,
+            |app| async move { app.route.propose(late, Time::MAX).await },
+        );
         assert_eq!(reply, Ok(Reply::Decided(Verdict::Aborted)));
         assert!(
             PARTITION_KEYS
@@ -537,13 +540,13 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
             let early = late.clone();
             let work = async move |t: &mut Transaction| {
                 if arrives_during {
-                    route.propose(early).await.unwrap();
+                    route.propose(early, Time::MAX).await.unwrap();
                 }
                 flaw(t)
             };
             (
                 app.table.transact_as(&name, work).await,
-                app.route.propose(late).await,
+                app.route.propose(late, Time::MAX).await,
             )
         });
         if arrives_during {
@@ -574,4 +577,22 @@ fn start_conflicting_options_fails() {
             .contains("outcome_retention")
     );
     assert!(refusal(TableConfig::default()).contains("tokio runtime"));
+}
+
+#[test]
+fn transaction_on_full_disks_returns_that_cause() {
+    let mut world = world(Backend::Raft);
+    for host in 1..=HOSTS {
+        assert!(world.sim.limit_free_space(host, 0));
+    }
+    let mut put = |bytes| {
+        world.on(1, async move |app| {
+            app.table
+                .transact(async |t| t.put(key(0), vec![1_u8; bytes]))
+                .await
+        })
+    };
+    // A log notices the full disk at a write.
+    let _ = put(200_000);
+    assert_eq!(put(1), Err(Error::unavailable("the disk is full")));
 }

@@ -1,6 +1,7 @@
 //! Tests of the sweeper, with locks that no request encounters.
 
 use bytes::Bytes;
+use consensus_api::Time;
 use futures::future::join_all;
 
 use super::clients::key;
@@ -33,11 +34,14 @@ fn abandon(world: &mut World, primary: u8, count: usize) -> Attempt {
                 accesses,
             };
             let limits = Scenario::new(Backend::Model, 0).config().limits();
-            app.route.propose(Command {
-                limits,
-                resolutions: Vec::new(),
-                step,
-            })
+            app.route.propose(
+                Command {
+                    limits,
+                    resolutions: Vec::new(),
+                    step,
+                },
+                Time::MAX,
+            )
         };
         let replies = join_all(attempts.iter().map(prepare)).await;
         assert!(
@@ -56,7 +60,9 @@ fn locks_after(world: &mut World, after: Attempt) -> usize {
         after,
     };
     match world.on(1, async move |app| {
-        app.route.query(query, Freshness::Linearizable).await
+        app.route
+            .query(query, Freshness::Linearizable, Time::MAX)
+            .await
     }) {
         Ok(Answer::Leftovers(leftovers)) => leftovers.locks.len(),
         other => panic!("{other:?}"),

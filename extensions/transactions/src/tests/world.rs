@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId, Queryable};
+use consensus_api::{Engine, NodeId, Queryable, Time};
 use node::{Host, NodeConfig};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_partitions::Partitions;
@@ -338,7 +338,9 @@ impl World {
     fn leftovers_at(&mut self, host: u64, key: Vec<u8>) -> Option<Leftovers> {
         let query = Query::Leftovers(key.into());
         match self.on(host, |app| async move {
-            app.route.query(query, Freshness::Linearizable).await
+            app.route
+                .query(query, Freshness::Linearizable, Time::MAX)
+                .await
         }) {
             Ok(Answer::Leftovers(leftovers)) => Some(leftovers),
             _ => None,

@@ -315,7 +315,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     }
 
     /// Checks that the input ends after the last record, and returns the summary.
-    pub(super) async fn end(mut self) -> Result<Summary, BackupError> {
+    pub(crate) async fn end(mut self) -> Result<Summary, BackupError> {
         Ok(Summary {
             checksum: self.from.end().await?,
             ..self.progress.summary

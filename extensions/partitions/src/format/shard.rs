@@ -1,0 +1,176 @@
+//! The records that a shard stores beside the user's state. A shard writes the first format that can
+//! hold its state.
+//!
+//! The snapshot of a shard in memory:
+//!
+//! ```text
+//!  0                                       a group that has received nothing
+//!  1  part: span, outgoing, incoming       a group without exactly-once commands and imports
+//!  2  part: metadata;  part: responses     any other group
+//!  then a part with the sealed half, if the metadata names its group
+//!  then, up to the end, the snapshot of the user's state
+//! ```
+//!
+//! A part is a `u64` length and that number of bytes.
+//!
+//! The head record of a shard on disk:
+//!
+//! ```text
+//!  1  the agreed version, the metadata, the times of the responses
+//!  2  the same, then the group of the last abandoned split
+//! ```
+
+use std::io::{self, Read, Write};
+
+use consensus_api::{Failure, SerdeSnapshot, Snapshot};
+
+use crate::chunks::chunks_of;
+use crate::shard::metadata::Metadata;
+use crate::shard::responses::{self, Responses, Times};
+
+/// Format byte of an empty shard. A node treats an all-zero snapshot as no state, so a new group
+/// need not write it.
+const BLANK: u8 = 0;
+/// Format byte of a snapshot that has only the keys and the split.
+const WITHOUT_RESPONSES: u8 = 1;
+/// Format byte of any other snapshot.
+const WITH_RESPONSES: u8 = 2;
+/// Format byte of a head record.
+const HEAD: u8 = 1;
+/// Format byte of the head record of a shard that has abandoned a split.
+const HEAD_WITH_ABANDONED: u8 = 2;
+/// Size in bytes of the chunks in which a part is buffered.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Writes a snapshot up to its sealed half.
+pub(crate) fn write_header(
+    metadata: Metadata,
+    responses: &Responses,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    match (metadata, responses.times().is_unused()) {
+        (metadata, true) if metadata == Metadata::default() => out.write_all(&[BLANK]),
+        (
+            Metadata {
+                span,
+                outgoing,
+                incoming,
+                incoming_responses: None,
+                next_key: None,
+                import: None,
+                ..
+            },
+            true,
+        ) => {
+            out.write_all(&[WITHOUT_RESPONSES])?;
+            write_part(SerdeSnapshot((span, outgoing, incoming)), out)
+        }
+        (metadata, _) => {
+            out.write_all(&[WITH_RESPONSES])?;
+            write_part(SerdeSnapshot(metadata), out)?;
+            write_chunks(&[responses.encode()], out)
+        }
+    }
+}
+
+/// Writes `part` after its length.
+pub(crate) fn write_part(part: impl Snapshot, out: &mut dyn Write) -> io::Result<()> {
+    write_chunks(&chunks_of(part, BUFFER_BYTES)?, out)
+}
+
+fn write_chunks(chunks: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<()> {
+    let len: u64 = chunks.iter().map(|chunk| chunk.as_ref().len() as u64).sum();
+    out.write_all(&len.to_le_bytes())?;
+    chunks
+        .iter()
+        .try_for_each(|chunk| out.write_all(chunk.as_ref()))
+}
+
+/// Passes the next part to `read`, and skips the bytes of the part that `read` leaves.
+pub(crate) fn read_part<T>(
+    from: &mut dyn Read,
+    read: impl FnOnce(&mut dyn Read) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut len = [0; 8];
+    from.read_exact(&mut len)?;
+    let mut part = from.take(u64::from_le_bytes(len));
+    let value = read(&mut part)?;
+    io::copy(&mut part, &mut io::sink())?;
+    if part.limit() == 0 {
+        Ok(value)
+    } else {
+        Err(Failure("the snapshot is cut short".to_owned()))
+    }
+}
+
+/// Reads a snapshot up to its sealed half.
+pub(crate) fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), Failure> {
+    let mut format = [0];
+    from.read_exact(&mut format)?;
+    match format {
+        [BLANK] => Ok(Default::default()),
+        [WITHOUT_RESPONSES] => {
+            let (span, outgoing, incoming) = read_part(from, SerdeSnapshot::read_from)?;
+            Ok((
+                Metadata {
+                    span,
+                    outgoing,
+                    incoming,
+                    ..Metadata::default()
+                },
+                Responses::default(),
+            ))
+        }
+        [WITH_RESPONSES] => {
+            let metadata = read_part(from, SerdeSnapshot::read_from)?;
+            let mut responses = Vec::new();
+            read_part(from, |part| Ok(part.read_to_end(&mut responses)?))?;
+            Ok((metadata, Responses::decode(&responses)?))
+        }
+        [other] => Err(Failure(format!(
+            "the snapshot of a partition has format {other}; use a newer program"
+        ))),
+    }
+}
+
+/// The contents of a head record.
+pub(crate) struct Head {
+    pub(crate) version: u32,
+    pub(crate) metadata: Metadata,
+    pub(crate) times: Times,
+}
+
+pub(crate) fn encode_head(version: u32, metadata: &Metadata, times: Times) -> Vec<u8> {
+    let fields = (version, metadata, times);
+    match metadata.abandoned {
+        None => responses::encode(&(HEAD, fields)),
+        Some(group) => responses::encode(&(HEAD_WITH_ABANDONED, fields, group)),
+    }
+}
+
+pub(crate) fn decode_head(record: &[u8]) -> Result<Head, Failure> {
+    let (version, metadata, times) = match record.split_first() {
+        Some((&HEAD, fields)) => responses::decode(fields)?,
+        Some((&HEAD_WITH_ABANDONED, fields)) => {
+            let (version, metadata, times, group) = responses::decode(fields)?;
+            let abandoned = Some(group);
+            (
+                version,
+                Metadata {
+                    abandoned,
+                    ..metadata
+                },
+                times,
+            )
+        }
+        _ => {
+            let cause = "the partition's records have an unknown format; use a newer program";
+            return Err(Failure(cause.to_owned()));
+        }
+    };
+    Ok(Head {
+        version,
+        metadata,
+        times,
+    })
+}
