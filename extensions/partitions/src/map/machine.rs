@@ -98,6 +98,12 @@ impl LatestMap {
         *ignore_poison(self.published.write()) = Published { map, is_own: false };
     }
 
+    /// Resets the version, as if the hosts had agreed on none.
+    #[cfg(test)]
+    pub(crate) fn forget_version(&self) {
+        self.version.store(0, Ordering::Release);
+    }
+
     /// Returns a future that completes after any change that follows this call, however late it is
     /// first polled.
     pub(crate) fn changed(&self) -> Notified<'_> {

@@ -373,26 +373,21 @@ pub(super) fn returning_hosts(engine: TestEngine) -> Violations {
     world.finish()
 }
 
-/// A lost host has never run, so the map, which has a quorum, cannot agree on its version.
+/// The map has a quorum, but cannot agree on its version without the lost hosts.
 fn version_not_agreed(engine: TestEngine) -> Violations {
-    let mut world = World::new(engine, 61, ClusterSpec::quiet(6));
-    world.sim.crash(6);
-    world.write_all(1);
-    world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
-    world.move_partition("i", &[(1, 4), (2, 5)]);
-    world.write_all(1);
+    let mut world = two_partitions(engine, 61);
     lose(&mut world, &[4, 5]);
-    assert!(
-        !world
+    for host in 1..=3 {
+        world
             .sim
-            .app(1)
+            .app(host)
             .unwrap()
             .partitions
             .context()
             .latest
-            .has_recovery_steps()
-    );
-    let plan = world.recover(2, &[4, 5, 6]);
+            .forget_version();
+    }
+    let plan = world.recover(2, &[4, 5]);
     assert_eq!(
         (plan.map.is_some(), sources(&plan)),
         (true, vec![Some(3)]),

@@ -58,12 +58,10 @@ pub(super) fn world_with_full_disks() -> World {
     for host in 1..=3 {
         assert!(world.sim.limit_free_space(host, 0));
     }
-    // A log notices the full disk at a write.
-    let _ = world.on(1, async |actor| {
-        actor
-            .partitions
-            .propose(Append(vec![vec![b'a'; 200_000].into()], 1))
-            .await
+    // The logs still have room in their preallocated files.
+    world.on(1, async |actor| {
+        let append = || Append(vec![vec![b'a'; 200].into()], 1);
+        while actor.partitions.propose(append()).await.is_ok() {}
     });
     world
 }

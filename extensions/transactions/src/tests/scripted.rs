@@ -585,14 +585,14 @@ fn transaction_on_full_disks_returns_that_cause() {
     for host in 1..=HOSTS {
         assert!(world.sim.limit_free_space(host, 0));
     }
-    let mut put = |bytes| {
-        world.on(1, async move |app| {
+    let mut put = || {
+        world.on(1, async |app| {
             app.table
-                .transact(async |t| t.put(key(0), vec![1_u8; bytes]))
+                .transact(async |t| t.put(key(0), vec![1_u8; 200]))
                 .await
         })
     };
-    // A log notices the full disk at a write.
-    let _ = put(200_000);
-    assert_eq!(put(1), Err(Error::unavailable("the disk is full")));
+    // The logs still have room in their preallocated files.
+    while put().is_ok() {}
+    assert_eq!(put(), Err(Error::unavailable("the disk is full")));
 }
