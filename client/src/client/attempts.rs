@@ -144,6 +144,7 @@ impl Attempts {
             Some(Error::OutcomeUnknown { .. }) => Error::outcome_unknown(NO_RESPONSE),
             Some(Error::NoLeader { removed, .. }) => Error::NoLeader { waited, removed },
             Some(Error::Lagging { .. }) => Error::Lagging { waited },
+            Some(Error::IndexNotReached { index, .. }) => Error::IndexNotReached { index, waited },
             None | Some(Error::SessionExpired { .. }) => self.no_leader(),
             Some(cause) => cause,
         }

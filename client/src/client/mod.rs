@@ -30,6 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE, lock};
 use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
@@ -252,7 +253,10 @@ impl Shared {
     }
 
     fn query_boxed(&self, level: ReadLevel, query: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
-        Box::pin(self.query(level, query))
+        Box::pin(
+            self.query(level, query)
+                .map_err(move |error| name_index(level, error)),
+        )
     }
 
     fn close_boxed(&self) -> BoxFuture<'_, Result<(), Error>> {
@@ -536,6 +540,21 @@ impl Shared {
             self.members.record_accepted(member);
         }
         reply
+    }
+}
+
+/// Corrects the error of a read that was still waiting for an index at the client's deadline. Such a
+/// read needs no leader.
+fn name_index(level: ReadLevel, error: Error) -> Error {
+    match (level, error) {
+        (
+            ReadLevel::AtLeast(index),
+            Error::NoLeader {
+                waited,
+                removed: None,
+            },
+        ) if index > Index::ZERO => Error::IndexNotReached { index, waited },
+        (_, error) => error,
     }
 }
 

@@ -103,3 +103,19 @@ async fn cause_from_before_request_is_not_returned() {
     let result = client.execute(&1).await;
     assert!(matches!(result, Err(Error::NoLeader { .. })), "{result:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn read_at_missing_index_names_that_index() {
+    let index = Index(99);
+    let waited = ClientConfig::default().request_timeout;
+    let reported = Error::IndexNotReached {
+        index,
+        waited: Duration::ZERO,
+    };
+    for member in [failing(&reported, Duration::ZERO, false), Arc::new(Silent)] {
+        let result = client_of([member])
+            .query_at(ReadLevel::AtLeast(index), &())
+            .await;
+        assert_eq!(result, Err(Error::IndexNotReached { index, waited }));
+    }
+}
