@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use consensus_api::internal::lock;
+use credentials::LogThrottle;
 use credentials::internal::{PasswordFile, PasswordFormat, PasswordList};
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
@@ -95,9 +95,6 @@ impl fmt::Debug for PagePassword {
     }
 }
 
-/// Minimum interval between log lines about wrong passwords.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
-
 /// Checks the password of each request, and counts failed attempts.
 #[derive(Default)]
 pub(crate) struct Authenticator {
@@ -105,10 +102,18 @@ pub(crate) struct Authenticator {
 }
 
 /// The wrong passwords since the start.
-#[derive(Default)]
 struct FailedAttempts {
     count: u64,
-    last_logged: Option<Instant>,
+    throttle: LogThrottle<()>,
+}
+
+impl Default for FailedAttempts {
+    fn default() -> Self {
+        Self {
+            count: 0,
+            throttle: LogThrottle::new(1),
+        }
+    }
 }
 
 impl Authenticator {
@@ -137,11 +142,7 @@ impl Authenticator {
     fn record_failure(&self, from: Option<SocketAddr>) {
         let mut denied = lock(&self.denied);
         denied.count += 1;
-        if denied
-            .last_logged
-            .is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL)
-        {
-            denied.last_logged = Some(Instant::now());
+        if denied.throttle.may_log(()).is_some() {
             let from = from.map_or_else(
                 || "an unknown address".to_owned(),
                 |address| address.to_string(),

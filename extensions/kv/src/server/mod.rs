@@ -27,7 +27,7 @@ use consensus_api::internal::lock;
 use credentials::internal::{
     Admission, ConnectionTasks, MemoryShares, PortListener, RequestBudget,
 };
-use credentials::{ByteStream, RefusalLog};
+use credentials::{ByteStream, LogThrottle, RefusalLog};
 use quorate::Node;
 use quorate::client::enable_keepalive;
 use quorate_service::internal::{ListenerTls, throttled};
@@ -57,9 +57,6 @@ const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// are closed without an error.
 const REJECTING_MAX: usize = 64;
 
-/// Minimum interval between log lines of the same kind, because a rejected client may retry often.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
-
 /// The state that all connections share. Each connection holds a reference, and INFO counts the
 /// references.
 pub(crate) struct Server {
@@ -81,25 +78,9 @@ pub(crate) struct Server {
     pub commands: AtomicU64,
     /// Number of failed authentications since the start.
     pub denied: AtomicU64,
-    disconnect_log: LogThrottle,
-    denied_log: LogThrottle,
+    disconnect_log: Mutex<LogThrottle<()>>,
+    denied_log: Mutex<LogThrottle<()>>,
     tls_refusals: RefusalLog,
-}
-
-/// Limits a kind of log line to one per [`LOG_INTERVAL`]. Holds the time of the last line.
-#[derive(Default)]
-pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
-
-impl LogThrottle {
-    /// Returns whether a line may be logged now. If so, starts a new interval.
-    pub(crate) fn try_acquire(&self) -> bool {
-        let mut last_logged = lock(&self.0);
-        let is_due = last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL);
-        if is_due {
-            *last_logged = Some(Instant::now());
-        }
-        is_due
-    }
 }
 
 impl Server {
@@ -116,22 +97,22 @@ impl Server {
             connections_received: AtomicU64::new(0),
             commands: AtomicU64::new(0),
             denied: AtomicU64::new(0),
-            disconnect_log: LogThrottle::default(),
-            denied_log: LogThrottle::default(),
+            disconnect_log: Mutex::new(LogThrottle::new(1)),
+            denied_log: Mutex::new(LogThrottle::new(1)),
             tls_refusals: RefusalLog::new(TLS_PORT),
         }
     }
 
     fn log_disconnect(&self, client: Option<SocketAddr>, reason: &CloseReason) {
-        if self.disconnect_log.try_acquire() {
+        if lock(&self.disconnect_log).may_log(()).is_some() {
             self.warn(client, format_args!("was disconnected: {reason}"));
         }
     }
 
-    /// Counts a failed authentication, and logs the total at most once per minute.
+    /// Counts a failed authentication, and logs the total at growing intervals.
     pub(crate) fn log_denied(&self, client: Option<SocketAddr>) {
         let denied = self.denied.fetch_add(1, Relaxed) + 1;
-        if self.denied_log.try_acquire() {
+        if lock(&self.denied_log).may_log(()).is_some() {
             self.warn(
                 client,
                 format_args!(
