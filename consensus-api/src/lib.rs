@@ -109,6 +109,7 @@ mod membership;
 mod options;
 mod poison;
 mod primitives;
+mod printable;
 mod program_name;
 pub mod quorum;
 pub mod record;

@@ -1,8 +1,6 @@
 //! The value types that all other modules use: IDs, log positions and time.
 
-pub(crate) mod decimal;
 pub(crate) mod display;
-pub(crate) mod duration;
 pub(crate) mod identity;
 pub(crate) mod position;
 pub(crate) mod time;

@@ -1,16 +1,6 @@
 //! Text formatting for a terminal.
 
-/// Escapes the control characters in untrusted text, so that the terminal does not interpret them.
-pub(crate) fn printable(text: &str) -> String {
-    let escape = |letter: char| {
-        if letter.is_control() {
-            letter.escape_default().collect()
-        } else {
-            String::from(letter)
-        }
-    };
-    text.chars().map(escape).collect()
-}
+pub(crate) use program::printable;
 
 /// Escapes the control characters in each line of `text`, and ends each line with a line feed.
 pub(crate) fn printable_lines(text: &str) -> String {
@@ -62,14 +52,6 @@ pub(crate) fn table(rows: &[Vec<String>], right: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn printable_escapes_control_characters() {
-        assert_eq!(
-            printable("a\x1b[2J\u{9b}b\nc ü"),
-            "a\\u{1b}[2J\\u{9b}b\\nc ü"
-        );
-    }
 
     #[test]
     fn number_has_thousands_separators() {

@@ -4,14 +4,14 @@
 use std::fmt::Display;
 use std::io::{Write, stderr, stdout};
 
-use program::{Explanation, LogFormat, escaped, report_error};
+use program::{Explanation, LogFormat, printable, report_error};
 
 /// The name at the beginning of each line on standard error.
 const PROGRAM: &str = "quorate-kv";
 
 /// Prints a line to standard output.
 pub(crate) fn print(line: impl Display) {
-    let lines: Vec<String> = line.to_string().split('\n').map(escaped).collect();
+    let lines: Vec<String> = line.to_string().split('\n').map(printable).collect();
     let _ = writeln!(stdout(), "{}", lines.join("\n"));
 }
 
@@ -20,7 +20,7 @@ pub(crate) fn warn(message: impl Display) {
     if LogFormat::installed().is_some() {
         tracing::warn!(target: "quorate_kv", "{message}");
     } else {
-        let _ = writeln!(stderr(), "{PROGRAM}: {}", escaped(&message.to_string()));
+        let _ = writeln!(stderr(), "{PROGRAM}: {}", printable(&message.to_string()));
     }
 }
 

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use consensus_api::internal::Explanation;
 
-use crate::escape::escaped;
 use crate::logging::LogFormat;
+use crate::printable;
 
 /// Prints `error` to standard error: its cause and its outcome on one line, and its remedy on the
 /// next line. Each line begins with the name of the `program`.
@@ -36,9 +36,9 @@ pub fn report_error(program: &str, error: &(dyn Error + 'static)) {
 
 fn exit_message(program: &str, mut explanation: Explanation) -> String {
     let remedy = explanation.remedy.take();
-    let first_line = format!("{program}: {}\n", escaped(&explanation.to_string()));
+    let first_line = format!("{program}: {}\n", printable(&explanation.to_string()));
     match remedy {
-        Some(remedy) => format!("{first_line}{program}: remedy: {}\n", escaped(&remedy)),
+        Some(remedy) => format!("{first_line}{program}: remedy: {}\n", printable(&remedy)),
         None => first_line,
     }
 }

@@ -35,14 +35,14 @@
 //! | [`command_line`] | for clap: lists, empty environment variables, and the carriage return of a script with Windows line endings |
 //!
 //! Every parser ignores surrounding whitespace, and its error shows an accepted form. [`resources`]
-//! has the memory limit and the resource usage of the process. [`replay`] has the flags of the
-//! commands that replay a history, `signals` has the handlers of signals, and `systemd` notifies the
-//! service manager.
+//! has the memory limit of the process, and `usage` has its resource usage. [`replay`] has the flags
+//! of the commands that replay a history, `signals` has the handlers of signals, and `systemd`
+//! notifies the service manager.
 
 pub mod address;
 pub mod command_line;
+mod decimal;
 pub mod duration;
-mod escape;
 mod exit_message;
 mod id;
 pub mod list;
@@ -57,10 +57,11 @@ pub mod size;
 pub mod systemd;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "usage")]
+pub mod usage;
 
 #[doc(inline)]
-pub use consensus_api::internal::{Explain, Explanation};
-pub use escape::escaped;
+pub use consensus_api::internal::{Explain, Explanation, printable};
 pub use exit_message::{print_error, report_error};
 pub use id::node_id;
 pub use logging::{LogFormat, LogOptions, Logging};

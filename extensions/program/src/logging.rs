@@ -1,6 +1,5 @@
 //! [`Logging`]: writes the `tracing` events of a process to standard error, one line for each.
 
-use std::convert::identity;
 use std::env;
 use std::io::{self, Write};
 use std::str::FromStr;
@@ -8,13 +7,12 @@ use std::sync::OnceLock;
 
 use clap::{Args, ValueEnum};
 use tracing::Level;
-use tracing::level_filters::LevelFilter;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{ParseError, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::escape::escaped;
 use crate::list;
+use crate::printable;
 
 /// The environment variable that selects the format.
 const FORMAT_VARIABLE: &str = "QUORATE_LOG_FORMAT";
@@ -81,8 +79,6 @@ impl LogOptions {
 pub struct Logging {
     format: LogFormat,
     level: Option<Level>,
-    /// The function that each line passes through before the line is written.
-    rewrite: fn(String) -> String,
 }
 
 impl Logging {
@@ -91,7 +87,6 @@ impl Logging {
         Self {
             format,
             level: None,
-            rewrite: identity,
         }
     }
 
@@ -101,14 +96,8 @@ impl Logging {
         Self { level, ..self }
     }
 
-    /// Passes each line through `rewrite`, for example to replace the name of a Rust type by the
-    /// name of a flag.
-    pub const fn rewrite(self, rewrite: fn(String) -> String) -> Self {
-        Self { rewrite, ..self }
-    }
-
-    /// Installs the global subscriber, unless the process has a subscriber. Logs an error for each
-    /// invalid part of `RUST_LOG`.
+    /// Installs the global subscriber, unless the process has a subscriber. Logs an error if
+    /// `RUST_LOG` is invalid.
     ///
     /// `RUST_LOG` is a list such as `warn,quorate_transport_tcp=debug`. Targets that it does not
     /// name have the level `info`.
@@ -117,7 +106,10 @@ impl Logging {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        let (mut targets, invalid) = parse_filter(&variable);
+        let (mut targets, error) = match parse_filter(&variable) {
+            Ok(targets) => (targets, None),
+            Err(error) => (Targets::new().with_default(Level::INFO), Some(error)),
+        };
         if let Some(level) = self.level {
             targets = targets.with_default(level);
         }
@@ -125,64 +117,39 @@ impl Logging {
             .with_max_level(Level::TRACE)
             .with_ansi(false);
         // A full or closed standard error must not stop the service.
-        let lines = lines
-            .with_writer(move || LineWriter(self.rewrite))
-            .log_internal_errors(false);
+        let lines = lines.with_writer(|| LineWriter).log_internal_errors(false);
         let _ = match self.format {
             LogFormat::Text => lines.finish().with(targets).try_init(),
             LogFormat::Json => lines.json().finish().with(targets).try_init(),
         };
         INSTALLED_FORMAT.get_or_init(|| self.format);
-        for part in invalid {
+        if let Some(error) = error {
             tracing::error!(
-                "RUST_LOG is {variable:?}, of which {part} is ignored; write error, warn, info, debug or trace, or TARGET=LEVEL"
+                "RUST_LOG is {variable:?}, which is ignored ({error}); write error, warn, info, debug or trace, or TARGET=LEVEL"
             );
         }
     }
 }
 
-/// Parses the value of `RUST_LOG`. Also returns its invalid parts.
-pub(crate) fn parse_filter(text: &str) -> (Targets, Vec<String>) {
-    let mut targets = Targets::new().with_default(Level::INFO);
-    let mut invalid = Vec::new();
-    let level = |text: &str| {
-        text.parse::<LevelFilter>()
-            .ok()
-            .filter(|_| !text.is_empty())
-    };
-    // `tracing` takes any word as a target, so a misspelt level would select nothing.
-    let is_target = |word: &str| {
-        !word.contains('=') && (word.starts_with("quorate") || word.contains(['_', ':']))
-    };
-    for part in list::split(text)
-        .iter()
-        .flat_map(|item| item.split_whitespace())
-    {
-        if let Some(level) = level(part) {
-            targets = targets.with_default(level);
-        } else if let Some((target, level)) = part
-            .split_once('=')
-            .and_then(|(it, name)| Some((it, level(name)?)))
-        {
-            targets = targets.with_target(target, level);
-        } else if is_target(part) {
-            targets = targets.with_target(part, Level::TRACE);
-        } else {
-            invalid.push(part.to_owned());
-        }
-    }
-    (targets, invalid)
+/// Parses the value of `RUST_LOG`.
+pub(crate) fn parse_filter(text: &str) -> Result<Targets, ParseError> {
+    // A later directive replaces an earlier directive for the same target.
+    let directives = list::split(&format!("info,{text}"));
+    directives
+        .join(",")
+        .replace(char::is_whitespace, ",")
+        .parse()
 }
 
 /// The writer of all log lines. It escapes control characters, because a line may quote a name that
 /// a user or a client has chosen.
-struct LineWriter(fn(String) -> String);
+struct LineWriter;
 
 impl Write for LineWriter {
     /// Writes an event. The subscriber passes each event whole, with a newline at its end.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event));
-        let line = escaped(&(self.0)(text.into_owned())) + "\n";
+        let line = printable(&text) + "\n";
         io::stderr().write_all(line.as_bytes())?;
         Ok(event.len())
     }

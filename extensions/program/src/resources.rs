@@ -1,21 +1,8 @@
-//! The memory limit and the resource usage of this process. Both come mostly from Linux's `/proc`,
-//! and are absent on other systems.
+//! The memory limit of this process. It comes from Linux's `/proc`, and is absent on other systems.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-/// The unit of the times in `/proc`, in milliseconds. It is the same on all current architectures.
-const CLOCK_TICK_MS: u64 = 10;
-/// The number of the first field after the program's name in `/proc/self/stat`, as
-/// `proc_pid_stat(5)` counts them.
-const FIRST_FIELD_AFTER_NAME: usize = 3;
-/// The field of `/proc/self/stat` with the processor time in user mode.
-const USER_TIME_FIELD: usize = 14;
-/// The field of `/proc/self/stat` with the processor time in kernel mode.
-const KERNEL_TIME_FIELD: usize = 15;
-/// The field of `/proc/self/stat` with the time from the boot to the start of the process.
-const START_TIME_FIELD: usize = 22;
 /// The files of a control group of version 1 that hold a memory limit, each with the label of the
 /// limit. A container cannot see its group's ancestors, so only `memory.stat` shows their limits.
 const VERSION_1_FILES: [(&str, &str); 2] = [
@@ -30,47 +17,6 @@ const VERSION_2_FILES: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", 
 /// `RLIMIT_AS`.
 pub fn memory_limit_bytes() -> Option<u64> {
     system_limit(&read).into_iter().chain(process_limit()).min()
-}
-
-/// The resources that this process uses.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Usage {
-    /// The resident memory, in bytes.
-    pub resident_bytes: u64,
-    /// The virtual memory, in bytes.
-    pub virtual_bytes: u64,
-    /// The processor time so far, in user and kernel mode.
-    pub processor_time: Duration,
-    /// The start of the process, as the time since the Unix epoch.
-    pub started_at: Duration,
-    /// The number of open file descriptors.
-    pub open_files: u64,
-    /// The maximum number of open file descriptors.
-    pub open_files_max: u64,
-}
-
-impl Usage {
-    /// Returns the current usage. Blocks while it lists the open files.
-    pub fn now() -> Option<Self> {
-        let status = read("/proc/self/status".as_ref())?;
-        let stat = read("/proc/self/stat".as_ref())?;
-        // The program's name may contain spaces, so split only the text after the name.
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        let time = |field: usize| {
-            let ticks: u64 = fields.get(field - FIRST_FIELD_AFTER_NAME)?.parse().ok()?;
-            Some(Duration::from_millis(ticks.saturating_mul(CLOCK_TICK_MS)))
-        };
-        let booted_at = Duration::from_secs(number_after(&read("/proc/stat".as_ref())?, "btime")?);
-        Some(Self {
-            resident_bytes: number_after(&status, "VmRSS:")?.saturating_mul(1024),
-            virtual_bytes: number_after(&status, "VmSize:")?.saturating_mul(1024),
-            processor_time: time(USER_TIME_FIELD)? + time(KERNEL_TIME_FIELD)?,
-            started_at: booted_at + time(START_TIME_FIELD)?,
-            open_files: fs::read_dir("/proc/self/fd").ok()?.count() as u64,
-            open_files_max: number_after(&read("/proc/self/limits".as_ref())?, "Max open files")?,
-        })
-    }
 }
 
 fn read(path: &Path) -> Option<String> {
@@ -222,20 +168,6 @@ mod tests {
             ),
         ];
         assert_eq!(limit(VERSION_1, "4:memory:/pod\n", &files), Some(1000));
-    }
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn usage_on_linux_is_plausible() {
-        let usage = Usage::now().unwrap();
-        assert!(
-            (1..=memory_limit_bytes().unwrap()).contains(&usage.resident_bytes),
-            "{usage:?}"
-        );
-        assert!(
-            (1..usage.open_files_max).contains(&usage.open_files),
-            "{usage:?}"
-        );
     }
 
     proptest! {

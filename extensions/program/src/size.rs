@@ -1,6 +1,6 @@
 //! Parsers for sizes, such as `512Mi` or `1.5GB`, and for counts.
 
-use consensus_api::internal::Decimal;
+use crate::decimal::Decimal;
 
 /// The prefixes of the units, in ascending order.
 const PREFIXES: [char; 4] = ['k', 'm', 'g', 't'];

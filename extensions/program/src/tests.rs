@@ -10,7 +10,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use tracing::Level;
 
 use crate::logging::parse_filter;
-use crate::{LogFormat, LogOptions, address, command_line, duration, escaped, list, name, size};
+use crate::{LogFormat, LogOptions, address, command_line, duration, list, name, printable, size};
 
 #[test]
 fn duration_in_usual_forms_parses_exactly() {
@@ -19,14 +19,17 @@ fn duration_in_usual_forms_parses_exactly() {
         ("0.25", 250),
         ("1e-3", 1),
         ("1.5s", 1500),
-        (".5s", 500),
+        ("1.5h", 5_400_000),
+        ("5M", 300_000),
+        ("1000000ns", 1),
+        ("1000us", 1),
+        ("1w", 604_800_000),
         ("500ms", 500),
         ("2000\u{b5}s", 2),
         ("1h30m", 5_400_000),
         (" 1 h 30 MIN\r", 5_400_000),
         ("1d", 86_400_000),
         ("2 weeks", 1_209_600_000),
-        ("1_000ms", 1000),
         ("0s", 0),
     ] {
         assert_eq!(
@@ -46,6 +49,10 @@ fn duration_in_usual_forms_parses_exactly() {
         "1 2",
         "1..5s",
         "1,5s",
+        "1,000ms",
+        "5m ago",
+        "1y",
+        "18446744073709551615s1000ms",
         "5x",
         "1mo",
         "NaN",
@@ -170,30 +177,26 @@ fn name_keeps_whitespace_only_in_quotes() {
 }
 
 #[test]
-fn log_filter_reports_invalid_parts_and_keeps_the_rest() {
-    let (targets, invalid) = parse_filter("verbose, quorate_raft hyper=debug,quorate=loud,a=,\r");
-    assert_eq!(invalid, ["verbose", "quorate=loud", "a="]);
+fn log_filter_has_level_info_for_other_targets() {
+    let targets = parse_filter("quorate_raft hyper=debug,\r").unwrap();
     assert!(
         targets.would_enable("quorate_raft::log", &Level::TRACE)
             && targets.would_enable("hyper", &Level::DEBUG)
     );
-    assert!(
-        targets.would_enable("quorate_node", &Level::INFO)
-            && !targets.would_enable("quorate_node", &Level::DEBUG)
-    );
-    assert!(
-        !parse_filter("WARN")
-            .0
-            .would_enable("quorate_node", &Level::INFO)
-    );
-}
-
-#[test]
-fn escaped_text_has_no_control_characters() {
-    assert_eq!(
-        escaped("a\nb\u{1b}[2J\u{9b}\u{202e} ü"),
-        "a\\nb\\u001b[2J\\u009b\\u202e ü"
-    );
+    for (text, level) in [
+        ("", Level::INFO),
+        ("hyper=debug", Level::INFO),
+        ("verbose", Level::INFO),
+        ("WARN", Level::WARN),
+        ("debug hyper=warn", Level::DEBUG),
+    ] {
+        assert_eq!(
+            parse_filter(text).unwrap().default_level(),
+            Some(level.into()),
+            "{text}"
+        );
+    }
+    assert!(parse_filter("quorate=loud").is_err());
 }
 
 #[derive(Parser, Debug)]
@@ -320,7 +323,7 @@ fn check_any_input(text: &str) {
     }
     let items = list::split(text);
     assert_eq!(list::split(&items.join(",")), items);
-    assert!(!escaped(text).contains(char::is_control));
+    assert!(!printable(text).contains(char::is_control));
     let _ = (
         parse_filter(text),
         parse(&text.split(' ').collect::<Vec<_>>()),

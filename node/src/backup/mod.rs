@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, StartError, StorageError};
+use jiff::Timestamp;
 use replica::ClusterVersion;
 use thiserror::Error;
 use tokio::io::AsyncRead;
@@ -126,35 +127,18 @@ impl fmt::Display for BackupInfo {
     }
 }
 
-/// Formats a time as RFC 3339 in UTC.
+/// Formats a time as RFC 3339 in UTC: in whole seconds, unless the format has a precision.
 #[derive(Debug)]
 pub struct Utc(pub LogTime);
 
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.0 / 1000;
-        let days = seconds / 86400;
-        let second = seconds % 86400;
-        // The Gregorian calendar repeats every 400 years of 146097 days. Years begin in March here,
-        // so that a leap day comes last.
-        // This is Howard Hinnant's `civil_from_days`.
-        let days_since_year_zero = days + 719_468;
-        let era = days_since_year_zero / 146_097;
-        let day_of_era = days_since_year_zero % 146_097;
-        let year_of_era =
-            (day_of_era - day_of_era / 1460 + day_of_era / 36524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let months_since_march = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
-        let month = (months_since_march + 2) % 12 + 1;
-        let year = era * 400 + year_of_era + u64::from(month <= 2);
-        let hour = second / 3600;
-        let minute = second / 60 % 60;
-        let second = second % 60;
-        write!(
-            f,
-            "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"
-        )
+        let LogTime(millis) = self.0;
+        let digits = f.precision().unwrap_or(0);
+        match Timestamp::from_millisecond(i64::try_from(millis).unwrap_or(i64::MAX)) {
+            Ok(time) => write!(f, "{time:.digits$}"),
+            Err(_) => write!(f, "{millis} ms after 1970"),
+        }
     }
 }
 

@@ -10,7 +10,6 @@ mod commands;
 mod entries;
 mod error;
 mod loss;
-mod timestamp;
 mod until;
 
 use consensus_api::{ClusterName, Entry, Index};

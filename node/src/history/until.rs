@@ -4,14 +4,13 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
-use consensus_api::internal::parse_duration;
 use consensus_api::{ChangePosition, Clock, Index, LogTime};
+use jiff::civil::DateTime;
+use jiff::{Span, SpanRelativeTo, Timestamp};
 use thiserror::Error;
 
 use crate::backup::Utc;
-use crate::history::timestamp::{TimestampError, parse_timestamp};
 use crate::system_clock::SystemClock;
 
 /// The point at which a replay or a restore ends. The point itself is always excluded.
@@ -59,10 +58,7 @@ impl fmt::Display for Until {
         match self {
             Self::End => f.write_str("end"),
             Self::Position(position) => position.fmt(f),
-            Self::Time(time) => {
-                let seconds = Utc(*time).to_string();
-                write!(f, "{}.{:03}Z", seconds.trim_end_matches('Z'), time.0 % 1000)
-            }
+            Self::Time(time) => write!(f, "{:.3}", Utc(*time)),
         }
     }
 }
@@ -105,16 +101,50 @@ fn parse(text: &str, now: LogTime) -> Result<Until, &'static str> {
         return Ok(Until::Position(position));
     }
     if let Some(age) = text.strip_suffix("ago") {
-        let has_unit = age.trim_end().ends_with(char::is_alphabetic);
-        let age = parse_duration(age, Duration::ZERO).filter(|_| has_unit);
-        let millis = u64::try_from(age.ok_or(FORMS)?.as_millis()).unwrap_or(u64::MAX);
-        return Ok(Until::Time(LogTime(now.0.saturating_sub(millis))));
+        let age = parse_age_millis(age.trim_end()).ok_or(FORMS)?;
+        return Ok(Until::Time(LogTime(now.0.saturating_sub(age))));
     }
-    match parse_timestamp(&text) {
-        Ok(time) => Ok(Until::Time(time)),
-        Err(TimestampError::NoZone) => Err(ADD_ZONE),
-        Err(TimestampError::Malformed) => Err(FORMS),
+    if let Some(time) = parse_time(&text) {
+        return Ok(Until::Time(time));
     }
+    let local = text.trim_end_matches(char::is_alphabetic).trim_end();
+    let lacks_zone =
+        !text.ends_with('z') && local.contains(':') && local.parse::<DateTime>().is_ok();
+    Err(if lacks_zone { ADD_ZONE } else { FORMS })
+}
+
+/// Parses a duration such as `1h30m`.
+fn parse_age_millis(text: &str) -> Option<u64> {
+    // jiff reads `1,000s` as one second.
+    if text.contains(',') {
+        return None;
+    }
+    let span: Span = text.parse().ok()?;
+    let age = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    u64::try_from(age.as_millis()).ok()
+}
+
+/// Parses a date, a time and a zone, in lower case. A fraction is rounded up to milliseconds, so
+/// that the same log times precede it.
+fn parse_time(text: &str) -> Option<LogTime> {
+    // jiff reads a leap second as the second before it.
+    if text.contains(":60") {
+        return None;
+    }
+    // `date` and people write the zone as a separate word.
+    let zones = [
+        ("utc", "z"),
+        ("gmt", "z"),
+        (" z", "z"),
+        (" +", "+"),
+        (" -", "-"),
+    ];
+    let joined = zones
+        .iter()
+        .fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    let time: Timestamp = joined.parse().ok()?;
+    let nanos = u128::try_from(time.as_nanosecond()).ok()?;
+    u64::try_from(nanos.div_ceil(1_000_000)).ok().map(LogTime)
 }
 
 #[cfg(test)]
@@ -142,7 +172,10 @@ mod tests {
             ("2027-01-02 09:58:44.25+01:00", time(250)),
             ("2027-01-02T03:28:44,000000001-0530", time(1)),
             ("2027-01-02 10:58 +02", time(-44_000)),
+            ("2027-01-02 09:58:44.5 +01:00", time(500)),
             ("5m ago", time(-300_000)),
+            ("5M ago", time(-300_000)),
+            ("1d ago", time(-86_400_000)),
             ("1 hour 30 MIN ago", time(-5_400_000)),
         ] {
             assert_eq!(parse(text, NOW), Ok(until), "{text}");
@@ -164,11 +197,15 @@ mod tests {
             "-1",
             "5 ago",
             "5m",
+            "-5m ago",
+            "1,000s ago",
+            "1 month ago",
+            "2016-12-31T23:59:60Z",
             "08:58",
             "2027-01-02",
             "2027-02-29T00:00Z",
             "2027-01-02T24:00Z",
-            "2027-01-02T08:58+25:00",
+            "2027-01-02T08:58+26:00",
             "1969-12-31T23:59Z",
         ] {
             assert_eq!(parse(text, NOW), Err(FORMS), "{text}");

@@ -80,8 +80,8 @@ fn stop_text(stop: &Stop) -> String {
     format!(
         "\n{subject} has stopped at position {}: {}\nif every member stops there, go back to the state before it: {}",
         stop.record.position,
-        program::escaped(&stop.record.cause),
-        program::escaped(&stop.command)
+        program::printable(&stop.record.cause),
+        program::printable(&stop.command)
     )
 }
 

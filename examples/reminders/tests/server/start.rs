@@ -96,7 +96,7 @@ fn serve_under_systemd_notifies_once_ports_are_open() {
     process.launch(1, command.env("NOTIFY_SOCKET", "notify"));
     let mut message = [0; 16];
     let length = socket.recv(&mut message).unwrap();
-    assert_eq!(&message[..length], b"READY=1");
+    assert_eq!(&message[..length], b"READY=1\n");
     http::get(&process.address(1, "page"), "/health").unwrap();
     process.terminate(1);
     for line in process.log(1).lines() {

@@ -291,7 +291,7 @@ async fn service_condition_has_start_time_and_ends_with_its_guard() {
     let (page, _) = first
         .assert_shows(
             ProblemKind::Other,
-            "Node 3: mail\\u{1b}[2J is down. Start the mail server.",
+            "Node 3: mail\\u001b[2J is down. Start the mail server.",
         )
         .await;
     run_until(&first.endpoint(), "status", "  Kind:   other\n  Since:").await;

@@ -43,7 +43,7 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
     // On a loaded machine, the node may have added other warnings.
     let newest = [
         format!("  step 5 of node {leader}"),
-        format!("  {SUSPICION}\\u{{1b}}[2J\\nNo problems?"),
+        format!("  {SUSPICION}\\u001b[2J\\nNo problems?"),
     ];
     assert!(
         warnings.windows(2).any(|two| two == newest) && !status.contains("step 1"),

@@ -2,7 +2,7 @@
 //! health model.
 
 use node::internal::Exposition;
-use program::resources::Usage;
+use program::usage::Usage;
 use quorate::runtime::Role;
 use tokio::task::spawn_blocking;
 

@@ -107,7 +107,7 @@ impl Machine {
         self.notifications.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut message = [0; 100];
         let length = self.notifications.recv(&mut message).unwrap();
-        assert_eq!(&message[..length], b"READY=1");
+        assert_eq!(&message[..length], b"READY=1\n");
     }
 
     fn is_ready(&self) -> bool {

@@ -25,7 +25,7 @@ fn json_log_by_flag_or_variable_has_warnings_and_errors() {
         command.arg(format!("--listen-peer-urls=127.0.0.1:{peer}"));
         command
             .env("QUORATE_LOG_FORMAT", variable)
-            .env("RUST_LOG", "verbose")
+            .env("RUST_LOG", "quorate=loud")
             .current_dir(directory.path());
         let log = String::from_utf8(run_to_end(&mut command).stderr).unwrap();
         let lines: Vec<Value> = log

@@ -46,7 +46,7 @@ pub(crate) fn info(requested: &[Bytes], server: &Arc<Server>) -> Reply {
     );
     let memory = format!(
         "# Memory\r\nused_memory:{}\r\n",
-        resident_bytes().unwrap_or(0)
+        program::usage::resident_bytes().unwrap_or(0)
     );
     let stats = format!(
         "# Stats\r\ntotal_connections_received:{}\r\ntotal_commands_processed:{}\r\nacl_access_denied_auth:{}\r\n",
@@ -83,17 +83,4 @@ pub(crate) fn info(requested: &[Bytes], server: &Arc<Server>) -> Reply {
 /// store.
 pub(crate) fn includes_keyspace(words: &[Bytes]) -> bool {
     matches!(words, [name, requested @ ..] if name.eq_ignore_ascii_case(b"info") && is_wanted("keyspace", requested))
-}
-
-/// Returns the resident memory of this process in bytes, on systems with `/proc`.
-fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim()
-        .strip_suffix(" kB")?
-        .parse()
-        .ok()
-        .map(|kib: u64| kib << 10)
 }

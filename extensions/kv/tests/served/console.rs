@@ -108,7 +108,7 @@ fn library_warnings_are_printed() {
 #[test]
 fn invalid_log_filter_is_reported() {
     let cluster = Cluster::unstarted(&[]);
-    for filter in ["verbose", "quorate=loud"] {
+    for filter in ["quorate=loud", "a=b=c"] {
         let reported = format!("RUST_LOG is {filter:?}");
         let line = wait_for_log_line(
             &cluster,

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::io::{self, BufWriter, StdoutLock, Write};
 
 use bytes::Bytes;
-use program::{Explanation, escaped};
+use program::{Explanation, printable};
 use quorate::changes::ChangePosition;
 use quorate::machine::{LogTime, SerdePayload};
 use quorate::offline::{ReplayError, Until};
@@ -45,7 +45,7 @@ impl Output {
 
     /// Prints a line. Control characters are escaped, which keeps JSON valid.
     pub(super) fn line(&mut self, text: &str) -> io::Result<()> {
-        writeln!(self.0, "{}", escaped(text))
+        writeln!(self.0, "{}", printable(text))
     }
 
     pub(super) fn flush(&mut self) -> io::Result<()> {

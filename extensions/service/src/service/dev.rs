@@ -4,7 +4,7 @@ use std::io::{Write, stdout};
 use std::path::PathBuf;
 
 use clap::{Args, Command, value_parser};
-use program::{Explanation, LogOptions, escaped};
+use program::{Explanation, LogOptions, printable};
 use quorate::client::Permission;
 use quorate::engine::EngineName;
 
@@ -140,7 +140,7 @@ impl DevOptions {
   curl -d JSON http://{}/v1/commands
   {} (the status page)
 ",
-            escaped(&self.data.display().to_string()),
+            printable(&self.data.display().to_string()),
             address(self.gateway_port, 1),
             self.page_url(1)
         )

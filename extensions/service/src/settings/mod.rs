@@ -33,7 +33,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use program::{command_line, escaped};
+use program::{command_line, printable};
 
 use self::environment::{Environment, variable};
 use self::setting::{CONFIG, Setting};
@@ -119,7 +119,7 @@ fn collect(
 }
 
 fn invalid(message: String) -> clap::Error {
-    clap::Error::raw(ErrorKind::InvalidValue, escaped(&message) + "\n")
+    clap::Error::raw(ErrorKind::InvalidValue, printable(&message) + "\n")
 }
 
 /// Adds to a conflict where its flags come from, because the user has not typed all of them.
@@ -130,7 +130,7 @@ fn with_origins(mut error: clap::Error, settings: &BTreeMap<String, Setting>) ->
         .filter_map(|flag| {
             let flag = flag.to_string();
             let name = flag.strip_prefix("--")?.split(' ').next()?;
-            let origin = escaped(&settings.get(name)?.origin);
+            let origin = printable(&settings.get(name)?.origin);
             Some(format!("--{name} is set by {origin}").into())
         })
         .collect();

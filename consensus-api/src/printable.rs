@@ -1,10 +1,11 @@
-//! Escapes the characters with which text could forge a log line or control a terminal.
+//! [`printable`]: escapes the characters with which text could forge a log line or control a
+//! terminal.
 
 use std::fmt::Write;
 
 /// Returns `text` with its control characters escaped as in JSON, such as `\n` and `\u001b`. The
-/// result is a single line.
-pub fn escaped(text: &str) -> String {
+/// result is a single line, and a line of JSON stays valid.
+pub fn printable(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for sign in text.chars() {
         match sign {
@@ -24,4 +25,17 @@ pub fn escaped(text: &str) -> String {
 /// text.
 const fn changes_layout(sign: char) -> bool {
     matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped_and_others_are_kept() {
+        assert_eq!(
+            printable("å \"a\"\n\u{1b}[2J\u{9b}\u{202e}"),
+            r#"å "a"\n\u001b[2J\u009b\u202e"#
+        );
+    }
 }

@@ -2,7 +2,7 @@
 
 /// The number `digits * 10^exponent`.
 #[derive(Clone, Copy, Debug)]
-pub struct Decimal {
+pub(crate) struct Decimal {
     digits: u128,
     exponent: i32,
 }
@@ -14,7 +14,7 @@ const FRACTION_DIGITS_MAX: usize = 18;
 impl Decimal {
     /// Parses the number at the start of `text`, such as `10_000`, `1.5`, `.5` or `1e6`. Also
     /// returns the rest of `text`.
-    pub fn split(text: &str) -> Option<(Self, &str)> {
+    pub(crate) fn split(text: &str) -> Option<(Self, &str)> {
         let text = text.strip_prefix('+').unwrap_or(text);
         let (whole, rest) = split_digits(text);
         let (mut fraction, rest) = rest
@@ -33,7 +33,7 @@ impl Decimal {
     }
 
     /// Returns the product with `unit`, rounded down. Returns `None` on overflow.
-    pub fn times(self, unit: u128) -> Option<u128> {
+    pub(crate) fn times(self, unit: u128) -> Option<u128> {
         let product = self.digits.checked_mul(unit)?;
         let power = 10_u128.checked_pow(self.exponent.unsigned_abs());
         if self.exponent < 0 {
@@ -44,7 +44,7 @@ impl Decimal {
     }
 
     /// Returns whether the number has no fraction.
-    pub fn is_whole(self) -> bool {
+    pub(crate) fn is_whole(self) -> bool {
         let power = 10_u128.checked_pow(self.exponent.unsigned_abs());
         self.exponent >= 0 || power.is_some_and(|power| self.digits.is_multiple_of(power))
     }
