@@ -9,7 +9,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error};
 
-use crate::printable::printable;
+use crate::printable;
 use crate::tls::{self, Certificate, Source};
 use crate::{pem, x509};
 

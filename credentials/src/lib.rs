@@ -12,8 +12,7 @@
 //!   [`ByteStream`], which is a connection of any type. A TCP listener and [`TcpDialer`] are the
 //!   defaults.
 //! * [`Socket`]: a connection with or without TLS.
-//! * [`saved`]: decoding of text files with a byte order mark or in UTF-16. The text encoding of a
-//!   secret or certificate does not matter.
+//! * [`saved`]: decoding of text files in UTF-8, or in UTF-16 with a byte order mark.
 //!
 //! ```
 //! use quorate_credentials::{Secret, Side};
@@ -47,7 +46,6 @@ mod password_list;
 pub mod pem;
 mod port_listener;
 mod port_task;
-mod printable;
 mod refusal_log;
 mod reload_failures;
 mod resolver;
@@ -64,10 +62,11 @@ mod tls_failure;
 mod x509;
 
 pub use byte_stream::ByteStream;
+#[doc(inline)]
+pub use consensus_api::internal::printable;
 pub use dialer::{Dialer, SharedDialer, TcpDialer};
 pub use incoming::{Incoming, IncomingSender};
 pub use log_throttle::LogThrottle;
-pub use printable::printable;
 pub use refusal_log::RefusalLog;
 pub use resolver::{Resolver, SystemResolver};
 pub use secret::{Key, PROOF_BYTES, Secret, Side};

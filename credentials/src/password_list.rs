@@ -142,7 +142,7 @@ impl Accepted {
 
 impl PasswordFile {
     /// Reads the password that a client with this file sends: the line of the current password,
-    /// with its blanks. Servers of all versions accept that form.
+    /// with its blanks.
     ///
     /// # Errors
     /// The errors of [`PasswordList::from_file`] for the format [`Line`](PasswordFormat::Line).
@@ -216,7 +216,6 @@ fn only_line(part: &[u8]) -> Result<String, &'static str> {
     }
     match lines[..] {
         [] | [""] => Err(EMPTY),
-        [line] if line.contains('\0') => Err(NOT_TEXT),
         [line] => Ok(line.to_owned()),
         _ => Err(SEVERAL_LINES),
     }

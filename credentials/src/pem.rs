@@ -1,201 +1,82 @@
-//! A tolerant parser for certificates and private keys in PEM or DER format. Accepts PEM that an
-//! editor, a shell or a YAML file has reformatted. Errors state what the input holds instead.
-
-use std::borrow::Cow;
+//! Reads certificates and private keys in PEM or DER format.
 
 use consensus_api::TransportError;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
+use encoding_rs::UTF_8;
+use tokio_rustls::rustls::pki_types::pem::{Error, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::ParsedCertificate;
 
-use crate::saved;
+use crate::tls::provider;
 
-const BEGIN: &str = "-----BEGIN ";
-const DASHES: &str = "-----";
-const CERTIFICATE: &str = "CERTIFICATE";
 /// The remedy when a certificate is expected.
-const GIVE_CERTIFICATE: &str = "give what begins with -----BEGIN CERTIFICATE-----";
+const GIVE_CERTIFICATE: &str = "give what begins with -----BEGIN CERTIFICATE----- on a line of its own; `openssl pkcs12` and `openssl pkcs7` convert a bundle";
 /// The remedy when a private key is expected.
-const GIVE_KEY: &str = "give what begins with -----BEGIN PRIVATE KEY-----, and has no password";
-
-/// A PEM section: the text between a `BEGIN` line and its `END` line.
-struct Section<'a> {
-    label: &'a str,
-    body: &'a str,
-}
-
-/// Decodes a file as text, lossily if needed: tools write names around a section in whatever
-/// encoding the names were entered.
-fn text(bytes: &[u8]) -> Cow<'_, str> {
-    saved::text(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes))
-}
+const GIVE_KEY: &str = "give what begins with -----BEGIN PRIVATE KEY----- on a line of its own; `openssl pkey -in FILE -out NEW_FILE` removes a password";
 
 /// Parses all certificates in a file. `what` names the file in errors.
 ///
 /// # Errors
-/// If the file holds no certificate or an invalid certificate. The error states what the file holds
-/// instead.
+/// If the file holds no certificate or an invalid certificate.
 pub fn certificates(
     bytes: &[u8],
     what: &str,
 ) -> Result<Vec<CertificateDer<'static>>, TransportError> {
-    let parse_error =
-        |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
-    let text = text(bytes);
-    let sections = sections(&text).map_err(parse_error)?;
-    let found: Result<Vec<_>, _> = sections
-        .iter()
-        .filter(|section| section.label == CERTIFICATE)
-        .map(|section| CertificateDer::from_pem_slice(section.canonical().as_bytes()))
-        .collect();
-    let found = found.map_err(|error| parse_error(format!("{error}; {GIVE_CERTIFICATE}")))?;
-    if !found.is_empty() {
-        return Ok(found);
-    }
     let der = CertificateDer::from(bytes);
-    if sections.is_empty() && ParsedCertificate::try_from(&der).is_ok() {
+    if ParsedCertificate::try_from(&der).is_ok() {
         return Ok(vec![der.into_owned()]);
     }
-    let is_key = match sections[..] {
-        [] => !is_pkcs_12(bytes) && PrivateKeyDer::try_from(bytes).is_ok(),
-        _ => sections
-            .iter()
-            .any(|section| section.label.ends_with("PRIVATE KEY")),
+    let found: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(lines(bytes).as_bytes()).collect();
+    let error = match found {
+        Ok(found) if !found.is_empty() => return Ok(found),
+        Ok(_) => Error::NoItemsFound,
+        Err(error) => error,
     };
-    Err(parse_error(if is_key {
-        format!("it holds a private key; {GIVE_CERTIFICATE}: were the two files exchanged?")
-    } else {
-        format!(
-            "it holds {}",
-            describe_content(bytes, &sections, "certificate", GIVE_CERTIFICATE)
-        )
-    }))
+    Err(unreadable(what, &error, "certificate", GIVE_CERTIFICATE))
 }
 
 /// Parses the private key in a file. `what` names the file in errors.
 ///
 /// # Errors
-/// If the file holds no key, or the key is encrypted. The error states what the file holds instead.
+/// If the file holds no key, or the key is encrypted.
 pub fn private_key(bytes: &[u8], what: &str) -> Result<PrivateKeyDer<'static>, TransportError> {
-    let parse_error =
-        |problem: String| TransportError(format!("{what} cannot be read as PEM: {problem}"));
-    let text = text(bytes);
-    let sections = sections(&text).map_err(parse_error)?;
-    if let Some(key) = sections
-        .iter()
-        .find(|section| section.label.ends_with("PRIVATE KEY"))
+    // `try_from` checks only the first bytes, which a bundle in PKCS#12 has too.
+    if let Ok(der) = PrivateKeyDer::try_from(bytes)
+        && provider()
+            .key_provider
+            .load_private_key(der.clone_key())
+            .is_ok()
     {
-        if key.label.starts_with("ENCRYPTED") || key.body.contains("ENCRYPTED") {
-            let remedy =
-                "`openssl pkey -in FILE -out NEW_FILE` asks for it, and writes the key without";
-            return Err(parse_error(format!("it has a password; {remedy}")));
-        }
-        if key.label.starts_with("OPENSSH") {
-            return Err(parse_error(format!("it is a key for ssh; {GIVE_KEY}")));
-        }
-        let key = PrivateKeyDer::from_pem_slice(key.canonical().as_bytes());
-        return key.map_err(|error| parse_error(format!("{error}; {GIVE_KEY}")));
+        return Ok(der.clone_key());
     }
-    let der = CertificateDer::from(bytes);
-    if sections.iter().any(|section| section.label == CERTIFICATE)
-        || ParsedCertificate::try_from(&der).is_ok()
-    {
-        return Err(parse_error(format!(
-            "it holds a certificate; {GIVE_KEY}: were the two files exchanged?"
-        )));
-    }
-    match PrivateKeyDer::try_from(bytes) {
-        Ok(key) if sections.is_empty() && !is_pkcs_12(bytes) => Ok(key.clone_key()),
-        _ => Err(parse_error(format!(
-            "it holds {}",
-            describe_content(bytes, &sections, "private key", GIVE_KEY)
-        ))),
-    }
+    PrivateKeyDer::from_pem_slice(lines(bytes).as_bytes())
+        .map_err(|error| unreadable(what, &error, "private key without a password", GIVE_KEY))
 }
 
-/// Describes what a file with the wrong content holds, and the remedy.
-fn describe_content(bytes: &[u8], sections: &[Section<'_>], wanted: &str, remedy: &str) -> String {
-    if let Some(section) = sections.first() {
-        return match section.label {
-            "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => {
-                format!("the request for a certificate; {remedy}, which the authority makes of it")
-            }
-            "PKCS7" => "a bundle of certificates (PKCS#7); `openssl pkcs7 -print_certs -in FILE -out NEW_FILE` writes them as PEM".to_owned(),
-            label => format!("a {label}; {remedy}"),
-        };
+/// Returns the lines of a file without indentation and comments. rustls silently skips a section
+/// whose `BEGIN` is not at the start of a line.
+fn lines(bytes: &[u8]) -> String {
+    // Malformed text is no error, because tools write names in any encoding around a section.
+    let (text, _, _) = UTF_8.decode(bytes);
+    let mut lines = String::new();
+    for line in text.split(['\r', '\n']) {
+        let (content, _comment) = line.split_once('#').unwrap_or((line, ""));
+        lines.extend([content.trim(), "\n"]);
     }
-    if is_pkcs_12(bytes) {
-        return "a bundle of key and certificates (PKCS#12); `openssl pkcs12 -in FILE -nodes -out NEW_FILE` writes both as PEM, and the new file may be given for each".to_owned();
-    }
-    match bytes.trim_ascii().first() {
-        None => format!("nothing; {remedy}"),
-        // Base64 without the `BEGIN` line: DER content longer than 127 bytes starts with "MI".
-        Some(b'M') if bytes.starts_with(b"MI") => {
-            format!(
-                "no recognisable {wanted}: the lines -----BEGIN and -----END are missing; {remedy}"
-            )
-        }
-        Some(_) => format!("no {wanted}; {remedy}"),
-    }
+    // `cat` joins files that begin with a byte order mark, or end without a line break.
+    lines
+        .replace('\u{feff}', "")
+        .replace("----------BEGIN", "-----\n-----BEGIN")
 }
 
-/// Returns whether `bytes` look like PKCS#12: a DER sequence that begins with version 3 (RFC 7292).
-fn is_pkcs_12(bytes: &[u8]) -> bool {
-    let [0x30, length, rest @ ..] = bytes else {
-        return false;
+/// Does not display `error`, which may quote a private key.
+fn unreadable(what: &str, error: &Error, wanted: &str, remedy: &str) -> TransportError {
+    let cause = match error {
+        Error::NoItemsFound => format!("it holds no {wanted}"),
+        Error::MissingSectionEnd { .. } => "a line -----END is missing".to_owned(),
+        _ => "a section is damaged or encrypted".to_owned(),
     };
-    let length_bytes = usize::from(if *length < 0x80 { 0 } else { length & 0x7f });
-    rest.get(length_bytes..)
-        .is_some_and(|content| content.starts_with(&[2, 1, 3]))
-}
-
-/// Returns all PEM sections, ignoring the text around them. A section is commented out if `#`
-/// precedes its `BEGIN` in the same line.
-fn sections(text: &str) -> Result<Vec<Section<'_>>, String> {
-    let mut sections = Vec::new();
-    let mut rest = text;
-    while let Some((before, after_begin)) = rest.split_once(BEGIN) {
-        if last_line(before).contains('#') {
-            rest = after_begin
-                .find(['\n', '\r'])
-                .map_or("", |end| &after_begin[end..]);
-            continue;
-        }
-        let Some((label, inner)) = after_begin.split_once(DASHES) else {
-            return Err(
-                "the line that begins with -----BEGIN is not whole; copy the file again".to_owned(),
-            );
-        };
-        let end = format!("-----END {label}-----");
-        let Some((body, tail)) = inner.split_once(end.as_str()) else {
-            return Err(format!(
-                "the line {end} is missing; copy the file again, to its end"
-            ));
-        };
-        sections.push(Section { label, body });
-        rest = tail;
-    }
-    Ok(sections)
-}
-
-/// Returns the text after the last line break, which may be escaped as in JSON.
-fn last_line(text: &str) -> &str {
-    let line = text.rsplit(['\n', '\r']).next().unwrap_or_default();
-    line.rsplit("\\n").next().unwrap_or_default()
-}
-
-impl Section<'_> {
-    /// Returns the section in standard format (RFC 7468): without indentation, and without the
-    /// escaped `\n` of JSON and environment variables.
-    fn canonical(&self) -> String {
-        let Self { label, body } = self;
-        let body: String = body
-            .replace("\\r", "")
-            .replace("\\n", "")
-            .split_whitespace()
-            .collect();
-        format!("{BEGIN}{label}{DASHES}\n{body}\n-----END {label}{DASHES}\n")
-    }
+    TransportError(format!("{what} cannot be read as PEM: {cause}; {remedy}"))
 }
 
 #[cfg(test)]
@@ -218,8 +99,8 @@ mod tests {
         ]
     }
 
-    /// Returns variants of `pem` as they result from pasting into YAML, JSON and environment
-    /// variables, or from tools that add text.
+    /// Returns variants of `pem` as they result from editors, from pasting into YAML, or from tools
+    /// that add text.
     fn pasted(pem: &str) -> Vec<String> {
         vec![
             pem.to_owned(),
@@ -230,9 +111,7 @@ mod tests {
                     format!("{yaml}    {line}\n")
                 }),
             pem.replace('\n', "\n\n"),
-            pem.replace('\n', " "),
-            pem.replace('\n', ""),
-            format!("{{\"file\": \"{}\"}}", pem.replace('\n', "\\n")),
+            pem.trim_end().to_owned(),
             format!("Bag Attributes\n    friendlyName: a\n{pem}"),
         ]
     }
@@ -243,6 +122,8 @@ mod tests {
         let [(kept, kept_der), _] = generate();
         for commented in [
             format!("#{excluded}"),
+            format!("#-----{excluded}"),
+            format!("# \u{feff}{excluded}"),
             format!("# {0} {0}\n", excluded.replace('\n', " ")),
             excluded
                 .replace("-----BEGIN", "# -----BEGIN")
@@ -299,70 +180,54 @@ mod tests {
     }
 
     #[test]
-    fn wrong_content_is_named_in_error() {
+    fn files_joined_by_cat_keep_all_certificates() {
+        let [(certificate, _), _] = generate();
+        for file in pasted(&certificate).iter().flat_map(|text| encodings(text)) {
+            assert_eq!(certificates(&file.repeat(2), "it").unwrap().len(), 2);
+        }
+    }
+
+    #[test]
+    fn wrong_content_is_refused_with_cause_and_remedy() {
         let [(certificate, certificate_der), (key, key_der)] = generate();
         let labelled =
             |label: &str| format!("-----BEGIN {label}-----\nMIIB\n-----END {label}-----\n");
-        let bare = certificate
-            .lines()
-            .filter(|line| !line.starts_with('-'))
-            .collect::<String>();
-        let cut = &certificate[..certificate.len() / 2];
         let pkcs_12 = [0x30, 0x82, 1, 0, 2, 1, 3, 0x30];
-        for (saved, fragment) in [
-            (
-                key.as_bytes(),
-                "it holds a private key; give what begins with -----BEGIN CERTIFICATE-----: were",
-            ),
-            (&key_der, "it holds a private key"),
+        for (saved, cause) in [
+            (key.as_bytes(), "it holds no certificate"),
+            (&key_der, "it holds no certificate"),
             (
                 labelled("CERTIFICATE REQUEST").as_bytes(),
-                "it holds the request for a certificate",
+                "it holds no certificate",
             ),
-            (labelled("PKCS7").as_bytes(), "openssl pkcs7 -print_certs"),
-            (labelled("X509 CRL").as_bytes(), "it holds a X509 CRL"),
-            (&pkcs_12, "openssl pkcs12 -in FILE -nodes"),
-            (
-                bare.as_bytes(),
-                "the lines -----BEGIN and -----END are missing",
-            ),
-            (
-                cut.as_bytes(),
-                "the line -----END CERTIFICATE----- is missing; copy the file again",
-            ),
-            (b"-----BEGIN CERT", "is not whole"),
-            (b" \n", "it holds nothing"),
-            (b"\x89PNG", "it holds no certificate"),
+            (&pkcs_12, "it holds no certificate"),
+            (b" \n", "it holds no certificate"),
+            (&certificate.as_bytes()[..100], "a line -----END is missing"),
+            (b"-----BEGIN CERT", "a section is damaged or encrypted"),
         ] {
-            let refused = certificates(saved, "the certificate")
-                .unwrap_err()
-                .to_string();
-            assert!(refused.contains(fragment), "{refused:?} lacks {fragment:?}");
-            assert!(
-                refused.starts_with("the certificate cannot be read as PEM: "),
-                "{refused}"
+            assert_eq!(
+                certificates(saved, "it").unwrap_err().0,
+                format!("it cannot be read as PEM: {cause}; {GIVE_CERTIFICATE}")
             );
-            assert!(refused.len() < 300, "{refused}");
         }
+        let no_key = "it holds no private key without a password";
         let old_password = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nMIIB\n-----END RSA PRIVATE KEY-----";
-        for (saved, fragment) in [
+        for (saved, cause) in [
+            (certificate.as_bytes(), no_key),
+            (&certificate_der, no_key),
+            (labelled("ENCRYPTED PRIVATE KEY").as_bytes(), no_key),
+            (labelled("OPENSSH PRIVATE KEY").as_bytes(), no_key),
+            (&pkcs_12, no_key),
+            (old_password.as_bytes(), "a section is damaged or encrypted"),
             (
-                certificate.as_bytes(),
-                "it holds a certificate; give what begins with -----BEGIN PRIVATE KEY-----",
+                key.replace('\n', " ").as_bytes(),
+                "a line -----END is missing",
             ),
-            (&certificate_der, "it holds a certificate"),
-            (
-                labelled("ENCRYPTED PRIVATE KEY").as_bytes(),
-                "it has a password; `openssl pkey",
-            ),
-            (old_password.as_bytes(), "it has a password"),
-            (labelled("OPENSSH PRIVATE KEY").as_bytes(), "a key for ssh"),
-            (labelled("PUBLIC KEY").as_bytes(), "it holds a PUBLIC KEY"),
-            (&pkcs_12, "openssl pkcs12 -in FILE -nodes"),
-            (b"", "it holds nothing"),
         ] {
-            let refused = private_key(saved, "it").unwrap_err().to_string();
-            assert!(refused.contains(fragment), "{refused:?} lacks {fragment:?}");
+            assert_eq!(
+                private_key(saved, "it").unwrap_err().0,
+                format!("it cannot be read as PEM: {cause}; {GIVE_KEY}")
+            );
         }
     }
 }

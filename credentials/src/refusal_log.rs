@@ -8,7 +8,7 @@ use consensus_api::internal::lock;
 use tracing::{debug, warn};
 
 use crate::log_throttle::LogThrottle;
-use crate::printable::printable;
+use crate::printable;
 
 /// Maximum number of pairs of source address and cause that are logged in an hour.
 const SUBJECTS_MAX: usize = 256;

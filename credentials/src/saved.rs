@@ -1,40 +1,24 @@
-//! Decodes text files as editors and shells save them: in UTF-8 or UTF-16, with or without a byte
-//! order mark.
+//! Decodes text as editors and shells save it: in UTF-8 with or without a byte order mark, or in
+//! UTF-16 with that mark.
 
 use std::borrow::Cow;
 
-/// The byte order mark that editors on Windows put before UTF-8.
-const UTF_8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
+use encoding_rs::{Encoding, UTF_8};
 
-/// Decodes the contents of a file as UTF-8 or UTF-16, without the byte order mark. Returns `None`
-/// for binary data.
+/// Decodes the contents of a file, without the byte order mark. Returns `None` for binary data and
+/// for other encodings.
 pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        // Without a byte order mark, UTF-16 is recognised only for ASCII text, in which every other
-        // byte is zero.
-        [1..=0xff, 0, ..] => utf_16(bytes, u16::from_le_bytes).filter(|text| text.is_ascii()),
-        [0, 1..=0xff, ..] => utf_16(bytes, u16::from_be_bytes).filter(|text| text.is_ascii()),
-        _ => std::str::from_utf8(without_bom(bytes))
-            .ok()
-            .map(Cow::Borrowed),
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    // A parser of YAML would take a zero for the end of the file.
+    (!is_malformed && !text.contains('\0')).then_some(text)
+}
+
+/// Returns `bytes` without a leading byte order mark of UTF-8, for input that may be binary.
+pub fn without_bom(bytes: &[u8]) -> &[u8] {
+    match Encoding::for_bom(bytes) {
+        Some((encoding, length)) if encoding == UTF_8 => &bytes[length..],
+        _ => bytes,
     }
-}
-
-/// Returns `bytes` without a leading byte order mark of UTF-8.
-pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(UTF_8_BOM).unwrap_or(bytes)
-}
-
-/// Decodes UTF-16. `unit` converts two bytes to a code unit, and so determines the byte order.
-fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Cow<'static, str>> {
-    let (pairs, rest) = bytes.as_chunks();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let text = char::decode_utf16(units)
-        .collect::<Result<String, _>>()
-        .ok()?;
-    rest.is_empty().then_some(text.into())
 }
 
 #[cfg(test)]
@@ -43,41 +27,34 @@ pub(crate) mod tests {
 
     /// Returns `text` in every supported encoding.
     pub(crate) fn encodings(text: &str) -> Vec<Vec<u8>> {
-        let in_units =
-            |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        let little = in_units(u16::to_le_bytes);
-        let big = in_units(u16::to_be_bytes);
+        let marked = format!("\u{feff}{text}");
         vec![
             text.into(),
-            [UTF_8_BOM, text.as_bytes()].concat(),
-            [&[0xff, 0xfe][..], &little].concat(),
-            [&[0xfe, 0xff][..], &big].concat(),
-            little,
-            big,
+            marked.clone().into(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ]
     }
 
     #[test]
     fn text_in_any_encoding_decodes_equally() {
-        for saved in encodings("a secret\r\n") {
-            assert_eq!(text(&saved).as_deref(), Some("a secret\r\n"), "{saved:?}");
+        for content in ["", "Müller & Söhne\r\n"] {
+            for saved in encodings(content) {
+                assert_eq!(text(&saved).as_deref(), Some(content), "{saved:?}");
+            }
         }
-        for saved in &encodings("Müller & Söhne")[..4] {
-            assert_eq!(
-                text(saved).as_deref(),
-                Some("Müller & Söhne"),
-                "non-ASCII text with a byte order mark: {saved:?}"
-            );
-        }
-        assert_eq!(text(b"").as_deref(), Some(""));
-        for none in [
-            &[0xff, 0xfe, 1][..],
-            &[0xff, 0xfe, 0, 0xd8],
-            &[0x80, 1, 2],
-            &[0xff],
-            &[1, 0, 1, 1],
+    }
+
+    #[test]
+    fn binary_data_and_other_encodings_are_not_text() {
+        for bytes in [
+            &b"\xff\xfe\x01"[..],
+            b"\xff\xfe\x00\xd8",
+            b"M\xfcller",
+            b"a\0b\0",
+            b"\0a\0b",
         ] {
-            assert_eq!(text(none), None);
+            assert_eq!(text(bytes), None, "{bytes:?}");
         }
     }
 }

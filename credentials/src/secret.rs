@@ -54,18 +54,13 @@ pub struct Secret(Arc<Shared>);
 struct Shared {
     file: Option<PathBuf>,
     keys: Mutex<Keys>,
-    /// The keys before the first reload, for the methods in `compat`.
-    initial_keys: Keys,
 }
 
 /// The keys of a [`Secret`] between two reloads.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Keys {
+struct Keys {
     current: Key,
     further: Vec<Key>,
-    /// The key that earlier versions derive from the raw bytes of the whole file, if it differs.
-    /// Proofs with this key are valid too.
-    legacy: Option<Key>,
 }
 
 /// The HMAC key of a proof.
@@ -93,7 +88,8 @@ impl Secret {
     }
 
     /// Reads the current secret and any [further secrets](Self#rotation) from a file. Leading and
-    /// trailing white space and the file's text encoding do not matter.
+    /// trailing white space does not matter. The file is binary, or text in UTF-8, or text in UTF-16
+    /// with a byte order mark. The same text is the same secret in each of these encodings.
     ///
     /// # Errors
     /// If the file cannot be read or holds no secret.
@@ -108,7 +104,6 @@ impl Secret {
     fn with_keys(file: Option<PathBuf>, keys: Keys) -> Self {
         Self(Arc::new(Shared {
             file,
-            initial_keys: keys.clone(),
             keys: Mutex::new(keys),
         }))
     }
@@ -148,17 +143,17 @@ impl Secret {
         1 + self.keys().further.len()
     }
 
-    /// Returns the key for a proof. `refused` states that the peer has rejected a proof. In that
-    /// case, returns the key that earlier versions derive from the same file, if that key differs.
-    pub fn proving_key(&self, refused: bool) -> Key {
-        self.keys().proving(refused).clone()
+    /// Returns the key of the current secret, for a proof.
+    pub fn proving_key(&self, _refused: bool) -> Key {
+        self.keys().current.clone()
     }
 
     /// Verifies the dialling side's proof against all accepted secrets. Returns the matching key,
     /// or `None` if the proof is invalid.
     pub fn verify(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<Key> {
         self.keys()
-            .verify(proof, caller_hello, called_hello)
+            .accepted()
+            .find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
             .cloned()
     }
 
@@ -182,10 +177,6 @@ impl Secret {
         Sha256::digest(purpose).into()
     }
 
-    pub(crate) fn initial_keys(&self) -> &Keys {
-        &self.0.initial_keys
-    }
-
     fn keys(&self) -> MutexGuard<'_, Keys> {
         lock(&self.0.keys)
     }
@@ -207,7 +198,6 @@ impl Keys {
         Ok(Self {
             current,
             further: (1..).zip(further).map(numbered).collect::<Result<_, _>>()?,
-            legacy: None,
         })
     }
 
@@ -234,37 +224,11 @@ impl Keys {
             mistake,
         } = secrets;
         let further: Vec<&[u8]> = further.iter().map(Vec::as_slice).collect();
-        let keys = Self::new(&current, &further)?;
-        let legacy = Key::new(file.bytes.trim_ascii())
-            .ok()
-            .filter(|legacy| *legacy != keys.current);
-        Ok((Self { legacy, ..keys }, mistake))
+        Ok((Self::new(&current, &further)?, mistake))
     }
 
     fn accepted(&self) -> impl Iterator<Item = &Key> {
-        [&self.current]
-            .into_iter()
-            .chain(&self.further)
-            .chain(&self.legacy)
-    }
-
-    /// Returns the key for a proof: the current key, or the legacy key if there is any and the peer
-    /// has `refused` a proof.
-    pub(crate) fn proving(&self, refused: bool) -> &Key {
-        match &self.legacy {
-            Some(legacy) if refused => legacy,
-            _ => &self.current,
-        }
-    }
-
-    pub(crate) fn verify(
-        &self,
-        proof: &[u8],
-        caller_hello: &[u8],
-        called_hello: &[u8],
-    ) -> Option<&Key> {
-        self.accepted()
-            .find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
+        [&self.current].into_iter().chain(&self.further)
     }
 }
 
@@ -495,34 +459,97 @@ mod tests {
         for saved in encodings(&format!("the newest secret\r\naccept: {lines}\r\n")) {
             assert!(accepts(&parsed(&saved), lines.as_bytes()), "{saved:?}");
             assert!(
-                accepts(&parsed(&saved), saved.trim_ascii()),
-                "earlier versions use the whole file"
+                !accepts(&parsed(&saved), saved.trim_ascii()),
+                "the whole file is no secret"
             );
         }
     }
 
+    fn from_content(content: &[u8]) -> Result<Secret, TransportError> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, content).unwrap();
+        Secret::from_file(&file)
+    }
+
+    /// Returns the first bytes of a key that is derived from each secret of a file.
+    fn fingerprints(content: &[u8]) -> Vec<u64> {
+        let keys = from_content(content).unwrap().derive_accepted("test");
+        let start = |key: &[u8; 32]| u64::from_be_bytes(*key.first_chunk().unwrap());
+        keys.iter().map(start).collect()
+    }
+
+    /// The code of 0.1.3 has computed the expected values.
     #[test]
-    fn secret_file_in_any_encoding_gives_same_key() {
-        let expected = Key::new(b"0123456789abcdef").unwrap();
-        for saved in encodings("0123456789abcdef\r\n") {
-            assert_eq!(keys_of(&saved).current, expected, "{saved:?}");
+    fn text_file_in_any_encoding_gives_keys_of_0_1_3() {
+        for (text, expected) in [
+            ("0123456789abcdef\r\n", &[0x823f_87f3_607c_8c5a][..]),
+            (" Müller & Söhne, Köln", &[0xfabc_90fd_0232_ccb7]),
+            (
+                "0123456789abcdef\r\nfedcba9876543210\r\n",
+                &[0x356b_10d8_7573_f20e],
+            ),
+            (
+                "0123456789abcdef\naccept: \u{feff}fedcba9876543210\n",
+                &[0x823f_87f3_607c_8c5a, 0xbfca_6e14_52c2_085c],
+            ),
+        ] {
+            for saved in encodings(text) {
+                assert_eq!(fingerprints(&saved), expected, "{saved:?}");
+            }
         }
-        let random = [0xff; 32];
-        assert_eq!(
-            keys_of(&random).current,
-            Key::new(&random).unwrap(),
-            "a binary secret is valid"
-        );
-        let file = std::env::temp_dir().join(format!("quorate-secret-{}", std::process::id()));
-        std::fs::write(&file, "0123456789abcdef\n").unwrap();
-        let from_file = Secret::from_file(&file).unwrap();
-        std::fs::remove_file(&file).unwrap();
-        assert_eq!(from_file.proving_key(false), expected);
-        assert!(
-            Secret::from_file(&file)
-                .unwrap_err()
-                .to_string()
-                .contains("cannot read the shared secret")
-        );
+    }
+
+    /// The code of 0.1.3 has computed the expected values.
+    #[test]
+    fn binary_file_gives_keys_of_0_1_3() {
+        for (content, expected) in [
+            // Not UTF-8. Lossy decoding would make these two equal.
+            (&b"\x80123456789abcdef"[..], &[0xf08f_6edb_f258_f63c][..]),
+            (b"\x81123456789abcdef", &[0xc450_4d82_4b61_053a]),
+            // Begins like a mark, and does not decode.
+            (b"\xef\xbb\xbf\x80123456789abcdef", &[0xf6e7_95ca_4ad2_b87d]),
+            (b"\xff\xfe0123456789abcde", &[0x9c74_55ec_a3b4_d970]),
+            (
+                b"\xfe\xff\xd8\x000123456789abcdef",
+                &[0x9858_ced9_0f20_b915],
+            ),
+            // Begins like a mark, and decodes.
+            (
+                b"\xff\xfe\x80\x810123456789abcdef",
+                &[0x6cda_634f_ab74_35c6],
+            ),
+            (
+                b"\xfe\xff\0\0\x80\x810123456789abcdef",
+                &[0xf28c_4f8c_5003_42ff],
+            ),
+            // Decodes to text that is too short.
+            (
+                b"\xff\xfe0\x001\x002\x003\x004\x005\x006\x00",
+                &[0x9001_fe82_0545_2015],
+            ),
+            // Zeros, white space, and further secrets that begin like a mark.
+            (b"\0\x80\0\x800123456789abcdef\n", &[0x9190_657c_d00f_3948]),
+            (
+                b"\x80123456789abcdef\naccept:\xff\xfe0123456789abcdef",
+                &[0xf08f_6edb_f258_f63c, 0xc7fc_3309_3440_dee6],
+            ),
+            (
+                b"\x80123456789abcdef\naccept:\xef\xbb\xbf\x80123456789abcdef",
+                &[0xf08f_6edb_f258_f63c, 0xf08f_6edb_f258_f63c],
+            ),
+        ] {
+            assert_eq!(fingerprints(content), expected, "{content:?}");
+        }
+    }
+
+    #[test]
+    fn file_that_is_missing_or_in_unmarked_utf_16_is_refused() {
+        for marked in &encodings("0123456789abcdef\r\n")[2..] {
+            let error = from_content(&marked[2..]).unwrap_err().to_string();
+            assert!(error.ends_with("save it as UTF-8"), "{error}");
+        }
+        let directory = tempfile::tempdir().unwrap();
+        let error = Secret::from_file(directory.path().join("missing")).unwrap_err();
+        assert!(error.to_string().contains("cannot read the shared secret"));
     }
 }

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::{fs, io};
 
-use crate::printable::printable;
-use crate::{saved, secret_list};
+use encoding_rs::UTF_8;
+
+use crate::{printable, saved, secret_list};
 
 /// The content of a file with the syntax of [`secret_list`].
 pub(crate) struct SecretFile {
@@ -23,24 +24,37 @@ pub(crate) struct Secrets {
 impl SecretFile {
     /// Reads a file. `subject` names its content in an error, such as "the shared secret".
     pub(crate) fn read(path: &Path, subject: &str) -> io::Result<Self> {
-        match fs::read(path) {
-            Ok(bytes) => Ok(Self { bytes }),
-            Err(error) => {
-                let name = printable_path(path);
-                let message = format!(
-                    "cannot read {subject} from {name}: {error}; correct its path or its rights"
-                );
-                Err(io::Error::new(error.kind(), message))
-            }
+        let unreadable = |kind, problem: &str| {
+            let name = printable_path(path);
+            io::Error::new(
+                kind,
+                format!("cannot read {subject} from {name}: {problem}"),
+            )
+        };
+        let bytes = fs::read(path).map_err(|error| {
+            unreadable(
+                error.kind(),
+                &format!("{error}; correct its path or its rights"),
+            )
+        })?;
+        // 0.1.3 decodes such a file, so its bytes would be another secret on the other members.
+        if bytes.is_ascii() && bytes.iter().take(2).any(|byte| *byte == 0) {
+            return Err(unreadable(
+                io::ErrorKind::InvalidData,
+                "it looks like UTF-16 without a byte order mark; save it as UTF-8",
+            ));
         }
+        Ok(Self { bytes })
     }
 
     /// Returns the secrets. The encoding of a text file does not matter, and a binary file is valid
     /// too.
     pub(crate) fn secrets(&self) -> Secrets {
-        match saved::text(&self.bytes) {
-            Some(text) => Secrets::split(text.as_bytes()),
-            None => self.binary_secrets(),
+        let (text, _, is_binary) = UTF_8.decode(&self.bytes);
+        if is_binary {
+            self.binary_secrets()
+        } else {
+            Secrets::split(text.as_bytes())
         }
     }
 

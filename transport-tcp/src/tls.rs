@@ -80,8 +80,8 @@ struct TlsConfigs {
 
 impl Tls {
     /// Loads PEM or DER files: the node's certificate (with intermediates, if any), its private
-    /// key, and the cluster's CA certificates. Indentation, line ends and text encoding do not
-    /// matter. An expired or untrusted certificate causes only a warning when the node starts.
+    /// key, and the cluster's CA certificates. Indentation, line ends and a byte order mark do
+    /// not matter. An expired or untrusted certificate causes only a warning when the node starts.
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.

@@ -18,6 +18,7 @@ use std::io::{self, BufRead, BufWriter, Read, Write};
 
 use bytes::BytesMut;
 use consensus_api::{ChangePosition, ClusterName, Payload, StateMachine};
+use encoding_rs::UTF_8;
 
 use crate::history::{HistoryError, Until};
 use crate::replay::{ErrorOf, Replay};
@@ -168,10 +169,11 @@ impl<'a> RecordReader<'a> {
         let read = (&mut self.lines)
             .take(LINE_BYTES_MAX)
             .read_line(&mut self.line);
+        let (line, _) = UTF_8.decode_with_bom_removal(self.line.as_bytes());
         let fault = match read {
             Err(error) => format!("cannot be read ({error})"),
             Ok(_) if !self.line.ends_with('\n') => "is cut off".to_owned(),
-            Ok(_) => match parse(self.line.trim_start_matches('\u{feff}').trim()) {
+            Ok(_) => match parse(line.trim()) {
                 Some(parsed) => return Ok(parsed),
                 None => "is invalid".to_owned(),
             },

@@ -73,10 +73,9 @@ async fn missing_secret_is_refused() {
     .await;
 }
 
-/// Notepad and PowerShell may save text as UTF-16. Earlier versions use the raw bytes of such a
-/// file as the secret, and a rolling upgrade must work with the same file on all members.
+/// Notepad and PowerShell may save text as UTF-16.
 #[tokio::test]
-async fn utf_16_secret_file_matches_old_and_new_versions() {
+async fn utf_16_secret_file_matches_same_text_in_utf_8() {
     let in_utf_16 = SAME
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
@@ -87,12 +86,8 @@ async fn utf_16_secret_file_matches_old_and_new_versions() {
     std::fs::write(&file, &saved).unwrap();
     let from_file = Secret::from_file(&file).unwrap();
     std::fs::remove_file(&file).unwrap();
-    for peer_secret in [secret(SAME), Secret::new(&saved).unwrap()] {
-        let [mut a, mut b] = pair([Some(from_file.clone()), Some(peer_secret)]).await;
-        a.until(&TransportEvent::Connected(NodeId(2))).await;
-        b.until(&TransportEvent::Connected(NodeId(1))).await;
-        a.exchange_frames(&mut b).await;
-    }
+    let [mut a, mut b] = pair([Some(from_file), Some(secret(SAME))]).await;
+    a.exchange_frames(&mut b).await;
 }
 
 /// Returns a hello that offers and requires a proof of the secret.

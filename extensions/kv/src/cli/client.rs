@@ -93,12 +93,9 @@ impl CommandRunner {
     async fn run_lines(&mut self) -> Result<(), String> {
         let mut replied = 0_u64;
         let mut failed = 0_u64;
-        while let Some(mut line) = next_line(self.limits.request_bytes_max).await? {
+        while let Some(line) = next_line(self.limits.request_bytes_max).await? {
             // PowerShell begins piped text with a byte order mark.
-            if replied == 0 && line.starts_with(b"\xef\xbb\xbf") {
-                line.drain(..3);
-            }
-            let reply = match inline::words(&line) {
+            let reply = match inline::words(credentials::saved::without_bom(&line)) {
                 Some(words) if words.is_empty() => continue,
                 Some(words) => self.run_command(&words).await,
                 None => Reply::error(

@@ -80,7 +80,8 @@ fn load(
 /// Parses a command-line argument. Rejects an empty password, so that an unset shell variable
 /// cannot leave the port open.
 fn parse_password(word: &str) -> Result<PasswordList, &'static str> {
-    if word.trim_matches(['\u{feff}', '\r', '\n']).is_empty() {
+    let bytes = credentials::saved::without_bom(word.as_bytes());
+    if bytes.iter().all(|byte| b"\r\n".contains(byte)) {
         return Err("it is empty; leave the option out to require no password");
     }
     Ok(PasswordList::new(word.as_bytes()))

@@ -1,5 +1,6 @@
 //! Converts between the service's types and the JSON that people type and read.
 
+use encoding_rs::UTF_8;
 use program::Explanation;
 use quorate::machine::SerdePayload;
 
@@ -10,15 +11,16 @@ const REMEDY: &str =
     r#"write JSON, in a shell within single quotes, such as 5, Name, or '{"Name": {"field": 5}}'"#;
 
 /// Removes the whitespace around `text`, and the byte order mark that some editors write.
-pub(super) fn trim(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}').trim()
+pub(super) fn trim(text: &str) -> String {
+    let (text, _) = UTF_8.decode_with_bom_removal(text.as_bytes());
+    text.trim().to_owned()
 }
 
 /// Parses a value that messages call `what`. A string or a unit variant needs no quotes, because a
 /// shell removes them.
 pub(super) fn parse<T: SerdePayload>(what: &str, text: &str) -> Result<T, Exit> {
     let text = trim(text);
-    let as_json = match serde_json::from_str(text) {
+    let as_json = match serde_json::from_str(&text) {
         Ok(value) => return Ok(T::from_serde(value)),
         Err(error) => error,
     };

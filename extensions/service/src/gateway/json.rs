@@ -16,7 +16,7 @@ use crate::finite;
 /// Maximum size in bytes of a response, or of a line of the change stream.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
-/// Parses a body in UTF-8 or UTF-16. `subject` is "command" or "query".
+/// Parses a body in UTF-8, or in UTF-16 with a byte order mark. `subject` is "command" or "query".
 ///
 /// `serde_json` refuses more than 127 levels of nesting, so a recursive type cannot overflow the
 /// stack, neither here nor on the members that decode it from the log.
