@@ -20,9 +20,10 @@ pub use crate::history::{
     BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
     LoggedCommand, Loss, ParseUntilError, Until, entries_until,
 };
-pub use crate::metrics::exposition::{Exposition, Family};
+#[cfg(feature = "prometheus")]
+pub use crate::metrics::exposition::Exposition;
 pub use crate::metrics::histogram::{Buckets, Histogram};
-pub use crate::metrics::{MetricFamily, MetricSample};
+pub use crate::metrics::{MetricFamily, MetricSample, MetricValue};
 pub use crate::replay::{
     Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, ReplayStart, Step,
     wait_for_history,

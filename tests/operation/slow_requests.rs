@@ -10,6 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use futures::future::join_all;
+use node::internal::MetricValue;
 use quorate::config::ApplyOn;
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::local::MemoryLog;
@@ -266,13 +267,15 @@ async fn request_whose_caller_gave_up_is_logged_when_it_ends() {
     }
 }
 
-/// Returns the value of a sample of the histogram `quorate_NAME_seconds`.
-async fn sample<S: StateMachine>(node: &Node<S>, name: &str, suffix: &str) -> f64 {
+/// Returns the count and the sum of the histogram `quorate_NAME_seconds`.
+async fn histogram<S: StateMachine>(node: &Node<S>, name: &str) -> (u64, f64) {
     let families = node.metric_families().await.unwrap();
     let name = format!("quorate_{name}_seconds");
     let family = families.iter().find(|family| family.name == name).unwrap();
-    let sample = family.samples.iter().find(|sample| sample.suffix == suffix);
-    sample.unwrap().value
+    match family.samples[0].value {
+        MetricValue::Histogram { count, sum, .. } => (count, sum),
+        _ => panic!("{family:?}"),
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -289,15 +292,13 @@ async fn many_slow_requests_get_one_line_and_all_are_in_histograms() {
     cluster.pause_all_but(node);
     explain(join_all((0..10).map(|_| node.read(|_| ())))).await;
     for (name, count, slow) in [
-        ("proposal", 102.0, 101.0),
-        ("read", 10.0, 10.0),
-        ("queue", 112.0, 0.0),
+        ("proposal", 102, 101.0),
+        ("read", 10, 10.0),
+        ("queue", 112, 0.0),
     ] {
-        assert!(
-            (sample(node, name, "_count").await - count).abs() < 0.5,
-            "{name}"
-        );
-        let faults = sample(node, name, "_sum").await / FAULT.as_secs_f64();
+        let (counted, sum) = histogram(node, name).await;
+        assert_eq!(counted, count, "{name}");
+        let faults = sum / FAULT.as_secs_f64();
         assert!(
             (faults - slow).abs() <= 0.5 + slow / 10.0,
             "{name}: {faults}"
@@ -388,7 +389,7 @@ async fn assert_slow_machine_delays_apply<S: StateMachine<Command = Duration>>(n
     let read = explain_eventually("apply", || node.read(|_| thread::sleep(WORK)));
     assert!(is_in_request_span(&read.await));
     for name in ["proposal", "read", "apply"] {
-        let is_recorded = async || sample(&node, name, "_sum").await >= WORK.as_secs_f64();
+        let is_recorded = async || histogram(&node, name).await.1 >= WORK.as_secs_f64();
         eventually(name, is_recorded).await;
     }
 }
@@ -462,5 +463,5 @@ async fn groups_of_a_host_share_the_rate_limit() {
     let line = explain(read(&groups[1])).await;
     assert_eq!(field(&line, "withheld"), Some("1"));
     assert!(line.spans[0].contains("group=8"), "{line:?}");
-    assert!(sample(&groups[0], "read", "_sum").await >= 5.0);
+    assert!(histogram(&groups[0], "read").await.1 >= 5.0);
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::internal::Exposition;
+use node::internal::{Exposition, MetricValue};
 
 use crate::machine::Machine;
 
@@ -69,9 +69,13 @@ pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
         samples,
     } in gauges(machines)
     {
-        let mut family = page.family(name, "gauge", help);
         for (label_value, value) in samples {
-            family.sample(&[(label, &label_value)], value);
+            page.sample(
+                name,
+                help,
+                &[(label, &label_value)],
+                MetricValue::Gauge(value),
+            );
         }
     }
     page.into_text()

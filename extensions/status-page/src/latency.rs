@@ -1,6 +1,6 @@
 //! [`Latency`]: a histogram of the node, as `/status.json` has it.
 
-use node::internal::{MetricFamily, MetricSample};
+use node::internal::{MetricFamily, MetricValue};
 use serde::Serialize;
 
 /// The name of each histogram in the report, and its metric.
@@ -26,32 +26,20 @@ impl Latency {
     pub(crate) fn all(families: &[MetricFamily]) -> Vec<Self> {
         let find = |(name, metric)| {
             let family = families.iter().find(|family| family.name == metric)?;
-            Some(Self::new(name, &family.samples))
+            Self::new(name, family.samples.first()?.value.clone())
         };
         HISTOGRAMS.into_iter().filter_map(find).collect()
     }
 
-    /// Creates the latency `name` from the samples of a histogram.
-    #[allow(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "the values of buckets are counts"
-    )]
-    pub(crate) fn new(name: &'static str, samples: &[MetricSample]) -> Self {
-        let mut count = 0;
-        let mut buckets = Vec::new();
-        for sample in samples {
-            if let [("le", bound)] = sample.labels[..] {
-                count = sample.value as u64;
-                // JSON has no number for the last bound, which is infinite.
-                let bound = bound.parse().ok().filter(|bound: &f64| bound.is_finite());
-                buckets.extend(bound.map(|bound| (bound, count)));
-            }
-        }
-        Self {
+    /// Creates the latency `name`, if `value` is a histogram.
+    pub(crate) fn new(name: &'static str, value: MetricValue) -> Option<Self> {
+        let MetricValue::Histogram { buckets, count, .. } = value else {
+            return None;
+        };
+        Some(Self {
             name,
             count,
             buckets,
-        }
+        })
     }
 }

@@ -1,10 +1,9 @@
 //! Renders `/metrics`: the output of the service's own exporter, and the node's metrics.
 
 use std::collections::BTreeSet;
-use std::fmt::Display;
 
 use consensus_api::{ConnectionState, NodeId, Role};
-use node::internal::{Exposition, Family, MetricFamily};
+use node::internal::{Exposition, MetricFamily, MetricValue};
 use node::{Health, Status};
 
 use crate::config::{MetricsText, StatusPageConfig};
@@ -36,9 +35,14 @@ pub(crate) fn render<'a>(
     for gauge in partition_gauges {
         page.gauge(gauge.name, gauge.help, &gauge.samples);
     }
-    for metric in families.iter().filter(|metric| !metric.samples.is_empty()) {
-        if let Some(mut family) = page.family(metric.name, metric.kind, metric.help) {
-            family.samples(&[], &metric.samples);
+    for family in families {
+        for sample in &family.samples {
+            page.sample(
+                family.name,
+                family.help,
+                sample.labels,
+                sample.value.clone(),
+            );
         }
     }
     page.into_text()
@@ -141,36 +145,37 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Begins a metric. Returns `None` if the exporter has it.
-    fn family<'b>(&'b mut self, name: &'b str, kind: &str, help: &str) -> Option<Family<'b>> {
+    /// Appends a sample, unless the exporter has its metric.
+    fn sample(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: MetricValue) {
         let histogram_count = format!("{name}_count");
-        if self.exported_names.contains(name)
-            || self.exported_names.contains(histogram_count.as_str())
+        if !self.exported_names.contains(name)
+            && !self.exported_names.contains(histogram_count.as_str())
         {
-            return None;
+            self.own.sample(name, help, labels, value);
         }
-        Some(self.own.family(name, kind, help))
     }
 
     /// Appends a gauge. Each sample consists of its further labels and its value.
-    fn gauge(&mut self, name: &str, help: &str, samples: &[(Vec<(&str, &str)>, impl Display)]) {
-        if !samples.is_empty()
-            && let Some(mut family) = self.family(name, "gauge", help)
-        {
-            for (labels, value) in samples {
-                family.sample(labels, value);
-            }
+    fn gauge(
+        &mut self,
+        name: &str,
+        help: &str,
+        samples: &[(Vec<(&str, &str)>, impl Into<i128> + Copy)],
+    ) {
+        for (labels, value) in samples {
+            self.sample(name, help, labels, MetricValue::gauge(*value));
         }
     }
 
     /// Appends a gauge with the label `peer`.
     fn peer_gauge(&mut self, name: &str, help: &str, samples: &[(NodeId, u64)]) {
-        if !samples.is_empty()
-            && let Some(mut family) = self.family(name, "gauge", help)
-        {
-            for (peer, value) in samples {
-                family.sample(&[("peer", &peer.to_string())], value);
-            }
+        for (peer, value) in samples {
+            self.sample(
+                name,
+                help,
+                &[("peer", &peer.to_string())],
+                MetricValue::gauge(*value),
+            );
         }
     }
 

@@ -51,12 +51,14 @@ impl StatusSource for FakeNode {
 
     /// Returns 100 fast proposals, and a slow proposal for each entry that is not applied.
     fn latencies(&self) -> LatenciesFuture<'_> {
-        static BUCKETS: Buckets<2> = Buckets::new([0.000_25, 0.5]);
+        static BUCKETS: Buckets<2> = [0.000_25, 0.5];
         let status = self.status();
         let mut proposals = Histogram::new(&BUCKETS);
         (0..100).for_each(|_| proposals.record(Duration::ZERO));
         (status.applied.0..status.last.0).for_each(|_| proposals.record(Duration::from_secs(1)));
-        Box::pin(ready(vec![Latency::new("proposal", &proposals.samples())]))
+        Box::pin(ready(vec![
+            Latency::new("proposal", proposals.value()).unwrap(),
+        ]))
     }
 
     fn read(&self) -> ReadFuture<'_> {

@@ -5,17 +5,15 @@
 
 use std::time::Duration;
 
-use crate::metrics::catalog::{
-    CACHED_BYTES, COUNTERS, Description, SERVICE_COUNTERS, Series, WRITE_SECONDS,
-};
-use crate::metrics::family::{MetricFamily, MetricSample};
+use crate::metrics::catalog::{CACHED_BYTES, COUNTERS, SERVICE_COUNTERS, Series, WRITE_SECONDS};
+use crate::metrics::family::{MetricFamily, MetricSample, MetricValue};
 use crate::metrics::histogram::{Buckets, Histogram};
 use crate::metrics::service::{SERVICE_GAUGES, ServiceGauges};
 
 /// The buckets of the write latency, in seconds.
-static WRITE_BUCKETS: Buckets<13> = Buckets::new([
+static WRITE_BUCKETS: Buckets<13> = [
     0.0001, 0.000_25, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0,
-]);
+];
 
 /// The counters and the histogram of a node. A host has a value for each group, so the type is
 /// small, and allocates only for an outbox, timers or sessions.
@@ -77,41 +75,27 @@ impl Counts {
         let mut families = Vec::<MetricFamily>::new();
         let service = self.service.as_deref().copied().unwrap_or_default();
         for (description, value) in SERVICE_GAUGES.into_iter().zip(service.gauges.values()) {
-            let sample = MetricSample {
-                suffix: "",
-                labels: Vec::new(),
-                value,
-            };
-            families.push(family(description, "gauge", vec![sample]));
+            families.push(MetricFamily::new(
+                description,
+                &[],
+                MetricValue::Gauge(value),
+            ));
         }
         let counts = service.counters.into_iter().chain(self.counters);
-        for ((description, labels), count) in COUNTERS.iter().zip(counts) {
-            let sample = MetricSample::of_count("", labels, count);
+        for (&(description, labels), count) in COUNTERS.iter().zip(counts) {
+            let value = MetricValue::counter(count);
             match families
                 .last_mut()
                 .filter(|last| last.name == description.name)
             {
-                Some(last) => last.samples.push(sample),
-                None => families.push(family(*description, "counter", vec![sample])),
+                Some(last) => last.samples.push(MetricSample { labels, value }),
+                None => families.push(MetricFamily::new(description, labels, value)),
             }
         }
-        families.push(family(WRITE_SECONDS, "histogram", self.writes.samples()));
-        let cached_bytes = MetricSample::of_count("", &[], self.cached_bytes as u64);
-        families.push(family(CACHED_BYTES, "gauge", vec![cached_bytes]));
+        families.push(MetricFamily::new(WRITE_SECONDS, &[], self.writes.value()));
+        let cached_bytes = MetricValue::gauge(self.cached_bytes as u64);
+        families.push(MetricFamily::new(CACHED_BYTES, &[], cached_bytes));
         families
-    }
-}
-
-const fn family(
-    description: Description,
-    kind: &'static str,
-    samples: Vec<MetricSample>,
-) -> MetricFamily {
-    MetricFamily {
-        name: description.name,
-        help: description.help,
-        kind,
-        samples,
     }
 }
 
@@ -125,38 +109,16 @@ mod tests {
         for micros in [0, 1000, 1001, 60_000_000] {
             counts.record_write(Duration::from_micros(micros));
         }
-        let samples = counts.writes.samples();
-        for (bound, count) in [
-            ("0.0001", 1),
-            ("0.001", 2),
-            ("0.002", 3),
-            ("5", 3),
-            ("+Inf", 4),
-        ] {
-            let bucket = MetricSample::of_count("_bucket", &[("le", bound)], count);
-            assert!(samples.contains(&bucket), "{bound}: {samples:?}");
-        }
-        let totals = samples[samples.len() - 2..]
-            .iter()
-            .map(|total| format!("{} {:.6}", total.suffix, total.value));
-        assert_eq!(
-            totals.collect::<Vec<_>>(),
-            ["_sum 60.002001", "_count 4.000000"]
-        );
-    }
-
-    #[test]
-    fn bucket_labels_match_their_bounds() {
-        let samples = Counts::default().writes.samples();
-        let labels: Vec<_> = samples
-            .iter()
-            .flat_map(|sample| &sample.labels)
-            .map(|(_, bound)| *bound)
-            .collect();
-        assert_eq!(
-            labels.join(" "),
-            "0.0001 0.00025 0.0005 0.001 0.002 0.005 0.01 0.02 0.05 0.1 0.5 1 5 +Inf"
-        );
+        let bounds = [
+            0.0001, 0.000_25, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0,
+        ];
+        let cumulative = [1, 1, 1, 2, 3, 3, 3, 3, 3, 3, 3, 3, 3];
+        let expected = MetricValue::Histogram {
+            buckets: bounds.into_iter().zip(cumulative).collect(),
+            count: 4,
+            sum: Duration::from_micros(60_002_001).as_secs_f64(),
+        };
+        assert_eq!(counts.writes.value(), expected);
     }
 
     #[test]

@@ -20,10 +20,10 @@ use crate::metrics::slow_request::{NodeName, RequestKind, SlowLineLimit, SlowReq
 use crate::metrics::timeline::Timeline;
 
 /// The buckets of all latencies, in seconds. The last is above the default request timeout.
-static BUCKETS: Buckets<16> = Buckets::new([
+static BUCKETS: Buckets<16> = [
     0.0001, 0.000_25, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
     5.0, 10.0,
-]);
+];
 
 /// The latencies of a node. A request ends on the driver's task or on another thread, so all of
 /// them share this value, and lock it once for each batch.
@@ -161,12 +161,7 @@ impl Latencies {
         let histograms = lock(&self.histograms).allocate().clone();
         let mut families = Vec::new();
         for (description, histogram) in LATENCIES.iter().zip(histograms) {
-            families.push(MetricFamily {
-                name: description.name,
-                help: description.help,
-                kind: "histogram",
-                samples: histogram.samples(),
-            });
+            families.push(MetricFamily::new(*description, &[], histogram.value()));
         }
         families
     }

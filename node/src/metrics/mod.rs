@@ -9,6 +9,7 @@ mod counts;
 mod disabled;
 #[cfg(feature = "metrics")]
 mod exporter;
+#[cfg(feature = "prometheus")]
 pub(crate) mod exposition;
 mod family;
 pub(crate) mod histogram;
@@ -31,7 +32,7 @@ pub(crate) use counts::Counts;
 use disabled::{Exporter, LatencyExporter};
 #[cfg(feature = "metrics")]
 use exporter::{Exporter, LatencyExporter};
-pub use family::{MetricFamily, MetricSample};
+pub use family::{MetricFamily, MetricSample, MetricValue};
 pub(crate) use latencies::Latencies;
 pub(crate) use service::ServiceGauges;
 pub(crate) use slow_request::{RequestKind, SlowLineLimit, SlowRequest};

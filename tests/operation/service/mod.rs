@@ -93,7 +93,10 @@ async fn wait_for_problems<S: StateMachine>(nodes: &[Node<S>], kind: ProblemKind
 async fn samples<S: StateMachine>(node: &Node<S>, name: &str) -> Vec<u64> {
     let families = node.metric_families().await.unwrap();
     let family = families.iter().find(|family| family.name == name).unwrap();
-    let values = family.samples.iter().map(|sample| sample.value as u64);
+    let values = family
+        .samples
+        .iter()
+        .map(|sample| sample.value.number() as u64);
     values.collect()
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use consensus_api::internal::lock;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::{HeaderMap, Response};
-use node::internal::{Buckets, Exposition, Histogram};
+use node::internal::{Buckets, Exposition, Histogram, MetricValue};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -20,9 +20,9 @@ use crate::grpc::methods::methods;
 use crate::grpc::traffic::{CountedStream, Traffic};
 
 /// etcd's buckets for the duration of calls, in seconds.
-static HANDLING_BUCKETS: Buckets<11> = Buckets::new([
+static HANDLING_BUCKETS: Buckets<11> = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
-]);
+];
 /// The label `grpc_code` of each status code.
 #[rustfmt::skip] // a table
 const CODES: [&str; 17] = [
@@ -108,25 +108,23 @@ impl GrpcMetrics {
             .values()
             .map(|(labels, counts)| (*labels, lock(counts).clone()))
             .collect();
-        let mut started = page.family(
-            "grpc_server_started_total",
-            "counter",
-            "Calls that have started.",
-        );
+        let help = "Calls that have started.";
         for (labels, counts) in &methods {
-            started.sample(labels, counts.started);
+            let started = MetricValue::counter(counts.started);
+            page.sample("grpc_server_started_total", help, labels, started);
         }
         let help = "Calls that have finished, successfully or not.";
-        let mut handled = page.family("grpc_server_handled_total", "counter", help);
         for ([method, service, kind], counts) in &methods {
             for (code, calls) in CODES.into_iter().zip(counts.handled) {
-                handled.sample(&[("grpc_code", code), *method, *service, *kind], calls);
+                let labels = [("grpc_code", code), *method, *service, *kind];
+                let handled = MetricValue::counter(calls);
+                page.sample("grpc_server_handled_total", help, &labels, handled);
             }
         }
         let help = "Time from the start of a call to the end of its response.";
-        let mut durations = page.family("grpc_server_handling_seconds", "histogram", help);
         for (labels, counts) in methods.iter().filter(|(_, counts)| counts.started > 0) {
-            durations.samples(labels, &counts.durations.samples());
+            let durations = counts.durations.value();
+            page.sample("grpc_server_handling_seconds", help, labels, durations);
         }
         let [received, sent] =
             [&self.traffic.received, &self.traffic.sent].map(|bytes| bytes.load(Ordering::Relaxed));

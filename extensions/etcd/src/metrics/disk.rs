@@ -14,10 +14,10 @@ use quorate::storage::{
 };
 
 /// etcd's buckets for syncs and commits, in seconds.
-pub(super) static SYNC_BUCKETS: Buckets<14> = Buckets::new([
+pub(super) static SYNC_BUCKETS: Buckets<14> = [
     0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096,
     8.192,
-]);
+];
 
 /// The durations of syncs, in [`SYNC_BUCKETS`].
 pub(super) type SyncHistogram = Histogram<14>;

@@ -61,18 +61,14 @@ impl Meters {
             "Proposals that failed or timed out.",
             failed,
         );
-        let syncs = lock(&self.syncs).samples();
+        let syncs = lock(&self.syncs).value();
         // There is no database file: a change is committed once it is durable in the log.
         for name in [
             "etcd_disk_wal_fsync_duration_seconds",
             "etcd_disk_backend_commit_duration_seconds",
         ] {
-            page.family(
-                name,
-                "histogram",
-                "Time until a write to the log is durable.",
-            )
-            .samples(&[], &syncs);
+            let help = "Time until a write to the log is durable.";
+            page.sample(name, help, &[], syncs.clone());
         }
         let peers = lock(&self.peers).clone();
         peers.render(page);

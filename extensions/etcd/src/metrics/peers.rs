@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use consensus_api::StoreId;
 use consensus_api::internal::lock;
-use node::internal::{Buckets, Exposition, Histogram};
+use node::internal::{Buckets, Exposition, Histogram, MetricValue};
 use quorate::NodeId;
 use quorate::health::Findings;
 use quorate::transport::{
@@ -20,10 +20,10 @@ use quorate::transport::{
 };
 
 /// etcd's buckets for round trips, in seconds.
-static ROUND_TRIP_BUCKETS: Buckets<16> = Buckets::new([
+static ROUND_TRIP_BUCKETS: Buckets<16> = [
     0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048,
     0.4096, 0.8192, 1.6384, 3.2768,
-]);
+];
 /// The first byte of a health query and of a health report. The protocol between members pins both.
 const HEALTH_QUERY: u8 = 23;
 const HEALTH_REPORT: u8 = 24;
@@ -74,9 +74,14 @@ impl Peers {
 
     pub(super) fn render(&self, page: &mut Exposition) {
         let mut counter = |name, help, label, value: fn(&Peer) -> u64| {
-            let mut family = page.family(name, "counter", help);
             for (node, peer) in &self.0 {
-                family.sample(&[(label, &format!("{:x}", node.0))], value(peer));
+                let id = format!("{:x}", node.0);
+                page.sample(
+                    name,
+                    help,
+                    &[(label, &id)],
+                    MetricValue::counter(value(peer)),
+                );
             }
         };
         counter(
@@ -96,16 +101,10 @@ impl Peers {
             it.send_failures
         });
         let name = "etcd_network_peer_round_trip_time_seconds";
-        let mut family = page.family(
-            name,
-            "histogram",
-            "Time from a health query to the peer's response.",
-        );
+        let help = "Time from a health query to the peer's response.";
         for (node, peer) in &self.0 {
-            family.samples(
-                &[("To", &format!("{:x}", node.0))],
-                &peer.round_trips.samples(),
-            );
+            let id = format!("{:x}", node.0);
+            page.sample(name, help, &[("To", &id)], peer.round_trips.value());
         }
     }
 }

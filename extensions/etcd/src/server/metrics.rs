@@ -1,7 +1,7 @@
 //! The page `/metrics`: the series of etcd's alert rules and dashboard, and the gauges of the
 //! health model.
 
-use node::internal::Exposition;
+use node::internal::{Exposition, MetricValue};
 use program::usage::Usage;
 use quorate::runtime::Role;
 use tokio::task::spawn_blocking;
@@ -21,9 +21,8 @@ pub(super) async fn render(member: &MemberHandle) -> Option<String> {
         append_process(&mut page, &usage);
     }
     for gauge in member.node().health().await.gauges() {
-        let mut family = page.family(gauge.name, "gauge", gauge.help);
         for (labels, value) in gauge.samples {
-            family.sample(&labels, value);
+            page.sample(gauge.name, gauge.help, &labels, MetricValue::gauge(value));
         }
     }
     Some(page.into_text())
@@ -76,12 +75,13 @@ async fn append_server(page: &mut Exposition, member: &MemberHandle) -> Option<(
         .filter(|family| family.name == "quorate_leader_changes_total");
     let changes: f64 = changes
         .flat_map(|family| &family.samples)
-        .map(|sample| sample.value)
+        .map(|sample| sample.value.number())
         .sum();
-    page.counter(
+    page.sample(
         "etcd_server_leader_changes_seen_total",
         "Times this member learned of another leader.",
-        changes,
+        &[],
+        MetricValue::Counter(changes),
     );
     let status = member.status().borrow().clone();
     let is_learner = !status.membership.is_voter(status.node);
@@ -111,18 +111,18 @@ async fn append_server(page: &mut Exposition, member: &MemberHandle) -> Option<(
         "The applied index.",
         status.applied.0,
     );
-    page.family(
+    page.sample(
         "etcd_server_id",
-        "gauge",
         "1, with this member's ID as a label.",
-    )
-    .sample(&[("server_id", &format!("{:x}", status.node.0))], 1);
-    page.family(
+        &[("server_id", &format!("{:x}", status.node.0))],
+        MetricValue::gauge(1),
+    );
+    page.sample(
         "etcd_server_version",
-        "gauge",
         "1, with this member's version as a label.",
-    )
-    .sample(&[("server_version", VERSION)], 1);
+        &[("server_version", VERSION)],
+        MetricValue::gauge(1),
+    );
     Some(())
 }
 
@@ -137,15 +137,17 @@ fn append_process(page: &mut Exposition, usage: &Usage) {
         "Virtual memory.",
         usage.virtual_bytes,
     );
-    page.counter(
+    page.sample(
         "process_cpu_seconds_total",
         "Processor time.",
-        usage.processor_time.as_secs_f64(),
+        &[],
+        MetricValue::Counter(usage.processor_time.as_secs_f64()),
     );
-    page.gauge(
+    page.sample(
         "process_start_time_seconds",
         "Unix time of the start.",
-        usage.started_at.as_secs_f64(),
+        &[],
+        MetricValue::Gauge(usage.started_at.as_secs_f64()),
     );
     page.gauge(
         "process_open_fds",

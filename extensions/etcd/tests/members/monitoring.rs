@@ -89,11 +89,12 @@ async fn series_of_traffic_rise_with_requests() {
             .unwrap()
             .trim_end_matches("_bucket");
         if cfg!(target_os = "linux") || !name.starts_with("process") {
+            assert_rises(&cluster, 1, series, &before).await;
+            let after = cluster.metrics(1).await;
             assert!(
-                before.contains(&format!("\n# TYPE {name} {kind}\n")),
+                after.contains(&format!("\n# TYPE {name} {kind}\n")),
                 "{name}"
             );
-            assert_rises(&cluster, 1, series, &before).await;
         }
     }
     // The dashboard shows the difference as the number of open streams.
