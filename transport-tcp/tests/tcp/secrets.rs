@@ -94,7 +94,7 @@ async fn utf_16_secret_file_matches_same_text_in_utf_8() {
 fn hello_with_secret(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
     let mut bytes = hello([1, 1], me, 1);
     let tail = bytes.len() - 40;
-    bytes[tail..tail + 8].copy_from_slice(&[3, 0, 0, 0, 2, 0, 0, 0]);
+    bytes[tail..tail + 8].copy_from_slice(&[7, 0, 0, 0, 2, 0, 0, 0]);
     bytes[tail + 8..].copy_from_slice(&nonce);
     bytes
 }

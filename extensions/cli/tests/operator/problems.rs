@@ -20,6 +20,7 @@ use tests::links::Links;
 use tests::process::RERUN;
 use tests::wait::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::net::TcpStream;
 
 use crate::{SECRET, quorate, run_until};
@@ -48,11 +49,14 @@ impl Member {
         let node = builder.clock(faults.clock.clone()).start().unwrap();
         let access =
             ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-        let listener =
-            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
+        let listener = ClientListenerConfig::default().serve(
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            node.clone(),
+            access,
+        );
         let page = StatusPage::open("127.0.0.1:0", node.clone());
         Self {
-            listener: listener.await.unwrap(),
+            listener: listener.unwrap(),
             page: page.await.unwrap(),
             node,
             faults,
