@@ -19,7 +19,7 @@
 //!
 //! # fn main() -> Result<(), consensus_api::TransportError> {
 //! let (caller, called) = (Secret::new([7; 32])?, Secret::new([7; 32])?);
-//! let proof = caller.proving_key(false).proof(Side::Caller, b"hello 1", b"hello 2");
+//! let proof = caller.proving_key().proof(Side::Caller, b"hello 1", b"hello 2");
 //! assert!(called.verify(&proof, b"hello 1", b"hello 2").is_some());
 //! # Ok(()) }
 //! ```

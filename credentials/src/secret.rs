@@ -144,7 +144,7 @@ impl Secret {
     }
 
     /// Returns the key of the current secret, for a proof.
-    pub fn proving_key(&self, _refused: bool) -> Key {
+    pub fn proving_key(&self) -> Key {
         self.keys().current.clone()
     }
 
@@ -426,10 +426,7 @@ mod tests {
             (format!("{new}\n"), new, [false, true]),
         ] {
             reload(&content).unwrap();
-            assert_eq!(
-                secret.proving_key(false),
-                Key::new(current.as_bytes()).unwrap()
-            );
+            assert_eq!(secret.proving_key(), Key::new(current.as_bytes()).unwrap());
             assert_eq!(
                 [old, new].map(|caller| accepts(&secret, caller.as_bytes())),
                 accepted

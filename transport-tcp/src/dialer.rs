@@ -289,10 +289,7 @@ impl Dialer {
             Some(socket) => socket,
             None => Socket::Plain(self.streams.dial(address).await?),
         };
-        let key = security
-            .secret
-            .as_ref()
-            .map(|secret| secret.proving_key(false));
+        let key = security.secret.as_ref().map(credentials::Secret::proving_key);
         let handshake = Handshake::connect(
             &mut socket,
             &self.registry,

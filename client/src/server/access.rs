@@ -301,7 +301,7 @@ impl HttpAccess {
     /// Returns the highest permission that `secret` grants. The comparison takes constant time,
     /// because it verifies a proof of `secret`.
     pub fn permission_of(&self, secret: &[u8]) -> Option<Permission> {
-        let key = Secret::new(secret).ok()?.proving_key(false);
+        let key = Secret::new(secret).ok()?.proving_key();
         let proof = key.proof(credentials::Side::Caller, &[], &[]);
         let (permission, _) = self.0.proven(&proof, &[], &[])?;
         Some(permission)

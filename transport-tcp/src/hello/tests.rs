@@ -52,7 +52,7 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
     );
     let secret = Secret::new("sixteen bytes ok").unwrap();
     let proof = secret
-        .proving_key(false)
+        .proving_key()
         .proof(Side::Caller, &hello, b"the answer");
     let bytes = FrameEncoder::new().encode_frame(Kind::Proof, Bytes::copy_from_slice(&proof));
     let expected = "
