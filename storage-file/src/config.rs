@@ -98,16 +98,11 @@ pub enum RecoveryMode {
     /// position reappear. There, a snapshot cannot replace missing segments, so a truncation that
     /// would need them is refused.
     UnsafeTruncate(StoreId),
-    /// Former name of [`UnsafeTruncate`](Self::UnsafeTruncate), with the same effect.
-    #[deprecated(note = "use `UnsafeTruncate`")]
-    #[doc(hidden)]
-    UnsafeCut(StoreId),
 }
 
 impl RecoveryMode {
     /// Returns whether this mode allows truncating a damaged log of `store`.
-    #[allow(deprecated, reason = "the deprecated variant has the same effect")]
     pub(crate) fn truncates(self, store: StoreId) -> bool {
-        matches!(self, Self::UnsafeTruncate(named_store) | Self::UnsafeCut(named_store) if named_store == store)
+        self == Self::UnsafeTruncate(store)
     }
 }

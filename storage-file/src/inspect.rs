@@ -1,4 +1,4 @@
-//! Read-only inspection of a log without starting a node, as used by the tool `quorate-log`.
+//! Read-only inspection of a log without starting a node, as used by `quorate log`.
 //!
 //! No file is changed or opened for writing. If a node has ever run in the directory, no node can
 //! start there during the inspection.

@@ -4,5 +4,15 @@ pub use crate::format::stop_file::{recover_command, shell_word};
 pub use crate::replacement::LogReplacement;
 #[cfg(feature = "tool")]
 pub use crate::tool::repair::locate as locate_own_log;
+
+/// A disk that injects faults.
 #[cfg(any(test, feature = "test-disks"))]
-pub use crate::{faulty, simulated};
+pub mod faulty {
+    pub use crate::faulty::*;
+}
+
+/// A simulated disk that loses unsynced data.
+#[cfg(any(test, feature = "test-disks"))]
+pub mod simulated {
+    pub use crate::simulated::*;
+}

@@ -153,8 +153,8 @@
 //!
 //! # The tool
 //!
-//! The feature `tool` adds `quorate-log`, which verifies, inspects, exports and repairs the log of
-//! a stopped node: `cargo run -p quorate-storage-file --features tool --bin quorate-log -- --help`.
+//! The feature `tool` adds the commands of `quorate log`, which verify, inspect, export and repair
+//! the log of a stopped node.
 //! Only a repair writes, so the rest also works on a disk that was remounted read-only.
 //!
 //! # Source layout
@@ -178,10 +178,8 @@ mod config;
 mod damage;
 pub mod disk;
 mod error;
-// Public only because its path is released. Import it from `internal`.
 #[cfg(any(test, feature = "test-disks"))]
-#[doc(hidden)]
-pub mod faulty;
+mod faulty;
 mod format;
 mod groups;
 mod index;
@@ -197,10 +195,8 @@ mod recovery;
 mod replacement;
 mod scrub;
 mod shared;
-// Public only because its path is released. Import it from `internal`.
 #[cfg(any(test, feature = "test-disks"))]
-#[doc(hidden)]
-pub mod simulated;
+mod simulated;
 mod snapshots;
 mod startup;
 mod stopped;

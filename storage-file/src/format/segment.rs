@@ -28,16 +28,12 @@ pub(crate) const CHECKSUM_FIELD: Range<usize> = 12..16;
 const MAGIC: [u8; 8] = *b"QRMWAL\r\n";
 /// First bytes of a spare, in place of the segment header.
 pub(crate) const SPARE_MAGIC: [u8; 16] = *b"QRM SPARE FILE\r\n";
-/// Read size in bytes for checking that a file without a header is all zeros.
-const BLANK_BYTES: usize = 1 << 20;
-/// Format version written while the directory has only group 0.
+/// Format version written while the directory has only group 0. Also the oldest version that this
+/// program reads.
 pub(crate) const FORMAT_VERSION: u16 = 5;
 /// Format version written once the directory has had several groups. Also the newest version that
 /// this program reads.
 pub(crate) const FORMAT_VERSION_WITH_GROUPS: u16 = 6;
-/// Oldest format version that this program reads. Version 1 had no seals: markers at the end of a
-/// finished segment, without which a missing next segment may go undetected.
-const FORMAT_VERSION_MIN: u16 = 2;
 
 /// A byte position in the log's files.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -134,7 +130,7 @@ impl SegmentHeader {
         if min_reader_version > FORMAT_VERSION_WITH_GROUPS {
             return Err(HeaderProblem::Version(min_reader_version));
         }
-        if version < FORMAT_VERSION_MIN {
+        if version < FORMAT_VERSION {
             return Err(HeaderProblem::Version(version));
         }
         let header = Self {
@@ -246,9 +242,9 @@ impl Segment {
         let (header, checksum) = match SegmentHeader::decode(&page) {
             Ok(found) => found,
             Err(HeaderProblem::Spare) => return Ok(None),
-            Err(HeaderProblem::Blank) => return Self::open_blank(&*file, size, path),
+            Err(HeaderProblem::Blank) => return Err(damaged(path, "its header is zeroed")),
             Err(HeaderProblem::Version(found)) => {
-                let oldest = FORMAT_VERSION_MIN.into();
+                let oldest = FORMAT_VERSION.into();
                 let supported = FORMAT_VERSION_WITH_GROUPS.into();
                 return Err(StorageError::Version {
                     path,
@@ -265,24 +261,6 @@ impl Segment {
             return Err(damaged(path, &problem));
         }
         Ok(Some(Self::new(header, checksum, path, file)))
-    }
-
-    /// Handles a file whose header page is all zeros. An all-zero file is a spare of version 2. Any
-    /// other data means that the header was lost.
-    fn open_blank(file: &dyn File, size: u64, path: PathBuf) -> Result<Option<Self>, ReadError> {
-        let mut bytes = vec![0; BLANK_BYTES];
-        for at in (0..size).step_by(BLANK_BYTES) {
-            let chunk = &mut bytes[..(size - at).min(BLANK_BYTES as u64) as usize];
-            file.read_at(chunk, at)
-                .map_err(StorageError::io("cannot read", &path))?;
-            if chunk.iter().any(|byte| *byte != 0) {
-                return Err(damaged(
-                    path,
-                    "its header is zeroed, though data follows it",
-                ));
-            }
-        }
-        Ok(None)
     }
 
     /// Returns the segment's file, and opens it in `directory` if it is closed.

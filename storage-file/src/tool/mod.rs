@@ -1,5 +1,4 @@
-//! The program `quorate-log`, also available as `quorate log`: examines and repairs the log of a
-//! stopped node.
+//! The commands of `quorate log`, which examine and repair the log of a stopped node.
 //!
 //! A [`Command`] changes nothing and needs no write permission, so it also works on a disk that was
 //! remounted read-only. A [`Repair`] changes the directory. Each accepts a data directory whose log
@@ -21,7 +20,7 @@ use crate::error::NO_GROUP;
 use crate::inspect::{Inspection, Part, Verdict, entries_in};
 use crate::stopped::{StoppedLog, no_log};
 
-/// All subcommands of `quorate-log`.
+/// All subcommands of `quorate log`.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Action {
@@ -34,22 +33,21 @@ pub enum Action {
 }
 
 impl Action {
-    /// Runs the subcommand like [`Command::run`].
+    /// Runs the subcommand, prints the result, and returns the exit code: 0 if the log is intact, 1
+    /// if a node would reject it, 2 if it cannot be examined. Shows a progress bar unless the output
+    /// itself goes to the terminal. Error messages are prefixed with `program`.
     pub fn run(&self, program: &str) -> ExitCode {
-        match self {
-            Self::Examine(command) => command.run(program),
-            Self::Repair(repair) => {
-                self.run_with(|error| print_error(program, error, repair.is_json()))
-            }
-        }
+        self.run_with(|error| program::print_error(program, error))
     }
 
-    /// Runs the subcommand like [`Command::run_with`].
+    /// Runs the subcommand like [`run`](Self::run), but passes an error to `report_error` instead
+    /// of printing it.
     pub fn run_with(&self, report_error: impl FnOnce(&StartError)) -> ExitCode {
-        match self {
-            Self::Examine(command) => command.run_with(report_error),
-            Self::Repair(repair) => exit_code(repair.execute(), report_error),
-        }
+        let result = match self {
+            Self::Examine(command) => command.execute(),
+            Self::Repair(repair) => repair.execute(),
+        };
+        exit_code(result, report_error)
     }
 }
 
@@ -99,21 +97,9 @@ pub enum Command {
 }
 
 impl Command {
-    /// Runs the command, prints the result, and returns the exit code: 0 if the log is intact, 1 if
-    /// a node would reject it, 2 if it cannot be examined. Shows a progress bar unless the output
-    /// itself goes to the terminal. Error messages are prefixed with `program`.
-    pub fn run(&self, program: &str) -> ExitCode {
-        let json = matches!(
-            self,
-            Self::Verify { json: true, .. } | Self::Inspect { json: true, .. }
-        );
-        self.run_with(|error| print_error(program, error, json))
-    }
-
-    /// Runs the command like [`run`](Self::run), but passes an error to `report_error` instead of
-    /// printing it.
-    pub fn run_with(&self, report_error: impl FnOnce(&StartError)) -> ExitCode {
-        let result = match self {
+    /// Examines the log, and prints the result.
+    fn execute(&self) -> Result<(), StartError> {
+        match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
             Self::Inspect {
                 folder,
@@ -129,16 +115,7 @@ impl Command {
                 *json,
             ),
             Self::Export { folder, group } => export(folder, GroupId(*group)),
-        };
-        exit_code(result, report_error)
-    }
-}
-
-fn print_error(program: &str, error: &StartError, json: bool) {
-    if json {
-        eprintln!("{}", serde_json::json!({ "error": error.to_string() }));
-    } else {
-        program::print_error(program, error);
+        }
     }
 }
 

@@ -72,7 +72,7 @@ enum RepairOutcome {
 }
 
 impl Repair {
-    pub(super) const fn is_json(&self) -> bool {
+    const fn is_json(&self) -> bool {
         let (Self::AcceptMoved { json, .. }
         | Self::Quarantine { json, .. }
         | Self::Truncate { json, .. }) = self;

@@ -7,7 +7,6 @@ use quorate_storage_file::disk::Volume;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::crashes::{Observed, run_incarnation_with};
-use crate::fuzz::fix_checksums;
 use crate::harness::*;
 
 /// Returns a configuration whose segments have space for several starts.
@@ -138,16 +137,4 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
         refused > 100 && truncated > 10,
         "{refused} refused, {truncated} cut"
     );
-}
-
-/// A program of the older version would misread newer batches in that segment.
-#[test]
-fn segment_of_older_version_is_not_resumed() {
-    let (disk, _) = resumed_log();
-    disk.damage(segment(2), |bytes| {
-        (bytes[8], bytes[10]) = (4, 4);
-        fix_checksums(bytes);
-    });
-    drop(open(&disk, log_config()).unwrap());
-    assert!(disk.bytes(segment(3)).unwrap().starts_with(b"QRMWAL"));
 }

@@ -159,13 +159,13 @@ fn newer_and_obsolete_format_versions_are_rejected() {
         ),
         "{newer}"
     );
-    let older = version_error(1, 1);
+    let older = version_error(4, 4);
     assert!(
         matches!(
             older,
             StorageError::Version {
-                found: 1,
-                oldest: 2,
+                found: 4,
+                oldest: 5,
                 ..
             }
         ),
@@ -174,7 +174,7 @@ fn newer_and_obsolete_format_versions_are_rejected() {
     assert!(
         older
             .to_string()
-            .ends_with("reads version 2 and later, use the version that wrote the file"),
+            .ends_with("reads version 5 and later, use the version that wrote the file"),
         "{older}"
     );
 }

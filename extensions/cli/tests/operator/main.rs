@@ -11,6 +11,7 @@ mod files;
 mod groups;
 mod json;
 mod listeners;
+mod log;
 mod matrix;
 mod offline;
 mod partitions;

@@ -222,13 +222,11 @@ impl Writer {
         self.start_next_segment(last, first_bytes)
     }
 
-    /// Returns whether the last segment has a checkpoint, the current format version, no torn tail,
-    /// and free space.
+    /// Returns whether the last segment has a checkpoint, no torn tail, and free space.
     fn is_resumable(&self, last: &LastSegment) -> bool {
-        let is_current = last.segment.header.version >= segment::FORMAT_VERSION;
         let has_space =
             last.end + self.reserved_bytes() + super::EMPTY_BATCH_BYTES <= last.capacity;
-        last.end > segment::HEADER_BYTES && is_current && !last.is_torn && has_space
+        last.end > segment::HEADER_BYTES && !last.is_torn && has_space
     }
 
     /// Continues in the last segment, as if the log had never been closed.

@@ -2,6 +2,9 @@
 
 use std::io::BufRead;
 
+#[cfg(feature = "tool")]
+use quorate_storage_file::inspect::Inspection;
+
 use super::writer::{Failing, entries_in, kill, read_acks, start};
 
 #[test]
@@ -15,7 +18,10 @@ fn acknowledged_entries_survive_kill_under_load() {
         kill(&mut child);
         let (acked_later, _) = read_acks(&mut output, usize::MAX);
         #[cfg(feature = "tool")]
-        assert!(super::tool::verify(directory.path()).contains("clean: store"));
+        Inspection::open(directory.path())
+            .unwrap()
+            .verify(|_| ())
+            .unwrap();
         let found = entries_in(directory.path());
         assert!(
             found >= acked.max(acked_later).max(previous_count),

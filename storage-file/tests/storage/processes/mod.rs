@@ -1,7 +1,4 @@
-//! Tests with child processes on the real file system: kills under load, injected I/O errors, and
-//! the tool `quorate-log`.
+//! Tests with child processes on the real file system: kills under load, and injected I/O errors.
 
 mod killed;
-#[cfg(feature = "tool")]
-mod tool;
 mod writer;

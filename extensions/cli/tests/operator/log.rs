@@ -1,23 +1,94 @@
-//! End-to-end tests of the program `quorate-log`.
+//! `quorate log`: the examination of the log of a stopped node.
 
+use std::future::poll_fn;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::SystemTime;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{
-    Generation, Index, LogStorage, Membership, NodeId, Op, SnapshotMark, WriteSeq,
+    ClusterName, Commands, EngineName, Entry, EntryKind, Generation, GroupId, GroupStorage,
+    Identity, Incarnation, Index, LogStorage, LogTime, Membership, NodeId, Op, ProposalId,
+    SnapshotMark, StorageError, StoreId, WriteSeq,
 };
+use futures::executor::block_on;
 use serde_json::Value;
+use storage_file::{FileLog, FileLogConfig, SharedFileLog};
+use tests::files::{copy_directory, flip_byte};
 
-use super::writer::{entries_in, entry, kill, log_config, read_acks, start};
-use crate::files::{copy_directory, flip_byte};
-use crate::groups::host::{Host, mark, vote};
-use crate::harness::{block_on, open_at};
+use crate::QUORATE;
+
+fn log_config() -> FileLogConfig {
+    FileLogConfig::default().segment_bytes(64 << 10)
+}
+
+fn identity() -> Identity {
+    Identity {
+        cluster: ClusterName::new("test").unwrap(),
+        node: NodeId(1),
+        engine: EngineName("raft"),
+        store: StoreId::default(),
+        incarnation: Incarnation(1),
+    }
+}
+
+/// Opens the log in `directory` as a starting node does.
+fn open(directory: &Path) -> Result<FileLog, StorageError> {
+    let mut log = FileLog::open_with_config(directory, log_config())?;
+    log.attach(&identity())?;
+    Ok(log)
+}
+
+/// Opens the log in `directory` as a starting host does.
+fn open_shared(directory: &Path) -> SharedFileLog {
+    let mut logs = SharedFileLog::open(directory, log_config()).unwrap();
+    logs.attach(&identity()).unwrap();
+    logs
+}
+
+fn entry(index: u64) -> Entry {
+    let mut body = BytesMut::new();
+    Commands::push(&mut body, &[index as u8; 400]).unwrap();
+    let proposal = ProposalId {
+        node: NodeId(1),
+        incarnation: Incarnation(1),
+        sequence: index,
+    };
+    let time = LogTime(index);
+    let mut entry = Entry::new(EntryKind::Commands, 1, proposal, time, body.freeze());
+    entry.index = Index(index);
+    entry.generation = Generation::new(1, NodeId(1));
+    entry
+}
+
+fn vote() -> Op {
+    Op::HardState(Bytes::from_static(b"a vote"))
+}
+
+/// Writes the batch `seq`, and waits until it is durable.
+fn write(log: &mut impl LogStorage, seq: u64, ops: impl IntoIterator<Item = Op>) {
+    log.submit(WriteSeq(seq), ops.into_iter().collect())
+        .unwrap();
+    while block_on(poll_fn(|cx| log.poll_durable(cx))).unwrap() < WriteSeq(seq) {}
+}
+
+/// Writes a snapshot of the entry `index`, and returns the operation that records it in the log.
+fn take_snapshot(log: &impl LogStorage, index: u64) -> Op {
+    let mark = SnapshotMark {
+        index: Index(index),
+        generation: Generation::new(1, NodeId(1)),
+        membership: Membership::of_voters([NodeId(1)]).unwrap(),
+    };
+    let mut snapshot = block_on(log.snapshots().begin(&mark)).unwrap();
+    block_on(snapshot.append(Bytes::from_static(b"a state"))).unwrap();
+    block_on(snapshot.finish()).unwrap();
+    Op::SnapshotMark(mark)
+}
 
 fn run(arguments: &[&str], directory: &Path) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate-log"))
+    Command::new(QUORATE)
+        .arg("log")
         .args(arguments)
         .arg(directory)
         .output()
@@ -36,20 +107,29 @@ fn refusal(arguments: &[&str], directory: &Path) -> String {
 }
 
 /// Runs `verify`, asserts success, and returns the standard output.
-pub(crate) fn verify(directory: &Path) -> String {
+fn verify(directory: &Path) -> String {
     let output = run(&["verify"], directory);
     assert!(output.status.success(), "{}", text(&output.stderr));
     text(&output.stdout)
 }
 
-/// Returns a directory with the log of a killed writer, and the number of entries in the log.
+/// Returns a directory with a log of several segments, and the number of entries in the log.
 fn written_log() -> (tempfile::TempDir, u64) {
     let directory = tempfile::tempdir().unwrap();
-    let (mut child, mut output) = start(directory.path(), None);
-    read_acks(&mut output, 200);
-    kill(&mut child);
-    let count = entries_in(directory.path());
+    let mut log = open(directory.path()).unwrap();
+    let mut count = 0;
+    // The log continues in a segment until the next segment has been allocated.
+    while !has_segment(directory.path(), 3) {
+        count += 1;
+        write(&mut log, count, [Op::Put(entry(count)), vote()]);
+    }
     (directory, count)
+}
+
+/// Returns whether the log has begun the segment `seq`.
+fn has_segment(directory: &Path, seq: u64) -> bool {
+    std::fs::read(directory.join(format!("{seq:016x}.wal")))
+        .is_ok_and(|bytes| bytes.starts_with(b"QRMWAL"))
 }
 
 #[test]
@@ -131,9 +211,9 @@ fn broken_pipe_exits_141_without_message() {
     for command in ["verify", "inspect", "export"] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let mut tool = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+        let mut tool = Command::new(QUORATE);
         let ended = tool
-            .arg(command)
+            .args(["log", command])
             .arg(directory.path())
             .stdout(writer)
             .output()
@@ -146,10 +226,10 @@ fn broken_pipe_exits_141_without_message() {
     }
 }
 
-/// The log `corpus/torn` ends in the middle of its last batch.
+/// The log `storage-file/corpus/torn` ends in the middle of its last batch.
 #[test]
 fn verify_torn_tail_succeeds_with_warning() {
-    let torn = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/torn");
+    let torn = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../storage-file/corpus/torn");
     let message = verify(&torn);
     assert!(
         message.starts_with("clean: store ") && message.contains(" 3 entries up to 3,"),
@@ -188,7 +268,7 @@ fn damaged_log_exits_1_and_inaccessible_log_exits_2() {
         "nothing is created"
     );
     let (directory, _) = written_log();
-    let _log = open_at(directory.path(), log_config()).unwrap();
+    let _log = open(directory.path()).unwrap();
     let locked = run(&["inspect"], directory.path());
     assert_eq!(locked.status.code(), Some(2));
     assert!(text(&locked.stderr).contains("in use by another process"));
@@ -196,14 +276,14 @@ fn damaged_log_exits_1_and_inaccessible_log_exits_2() {
 
 /// Returns the error of a node that starts in `directory`.
 fn start_error(directory: &Path) -> String {
-    open_at(directory, log_config()).unwrap_err().to_string()
+    open(directory).unwrap_err().to_string()
 }
 
 /// Returns the lines that the tool prints for the error of a node that starts in `directory`.
 fn exit_message_like_start(directory: &Path) -> String {
-    let Explanation { cause, remedy, .. } = open_at(directory, log_config()).unwrap_err().explain();
+    let Explanation { cause, remedy, .. } = open(directory).unwrap_err().explain();
     format!(
-        "quorate-log: {cause}\nquorate-log: remedy: {}\n",
+        "quorate log: {cause}\nquorate log: remedy: {}\n",
         remedy.unwrap()
     )
 }
@@ -253,18 +333,9 @@ fn verify_copied_directory_needs_copy_flag() {
 #[test]
 fn verify_missing_snapshot_fails() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(directory.path(), log_config()).unwrap();
-    let membership = Membership::of_voters([NodeId(1)]).unwrap();
-    let mark = SnapshotMark {
-        index: Index(5),
-        generation: Generation::new(1, NodeId(1)),
-        membership,
-    };
-    let mut snapshot = block_on(log.snapshots().begin(&mark)).unwrap();
-    block_on(snapshot.append(Bytes::from_static(b"a state"))).unwrap();
-    block_on(snapshot.finish()).unwrap();
-    log.submit(WriteSeq(1), [Op::SnapshotMark(mark)].into_iter().collect())
-        .unwrap();
+    let mut log = open(directory.path()).unwrap();
+    let mark = take_snapshot(&log, 5);
+    write(&mut log, 1, [mark]);
     drop(log);
     verify(directory.path());
     std::fs::remove_file(directory.path().join("snapshots/0000000000000005.snap")).unwrap();
@@ -302,16 +373,16 @@ fn verify_unsupported_version_names_the_version() {
     change_version(&identity, &[0], usize::MAX, |version| version[0] = 3);
     assert_rejected_like_start(
         directory.path(),
-        "IDENTITY has format version 3\nquorate-log: remedy: this program reads up to 2, use a newer one",
+        "IDENTITY has format version 3\nquorate log: remedy: this program reads up to 2, use a newer one",
     );
     let (directory, _) = written_log();
     let segment = directory.path().join("0000000000000002.wal");
     change_version(&segment, &[0, 2048], 88, |versions| {
-        versions.copy_from_slice(&[1, 0, 1, 0]);
+        versions.copy_from_slice(&[4, 0, 4, 0]);
     });
     assert_rejected_like_start(
         directory.path(),
-        "has format version 1\nquorate-log: remedy: this program reads version 2 and later",
+        "has format version 4\nquorate log: remedy: this program reads version 5 and later",
     );
 }
 
@@ -340,11 +411,10 @@ fn inspect_damaged_log_shows_offset_and_cause() {
 #[test]
 fn verify_detects_entry_corrupted_before_write() {
     let directory = tempfile::tempdir().unwrap();
-    let (mut log, _) = open_at(directory.path(), log_config()).unwrap();
+    let mut log = open(directory.path()).unwrap();
     let mut entries = [1, 2, 3].map(entry);
     entries[2].body = Bytes::from_static(b"another one");
-    log.submit(WriteSeq(1), entries.into_iter().map(Op::Put).collect())
-        .unwrap();
+    write(&mut log, 1, entries.map(Op::Put));
     drop(log);
     let message = refusal(&["verify"], directory.path());
     assert!(
@@ -366,16 +436,20 @@ fn lines_of(arguments: &[&str], directory: &Path) -> Vec<Value> {
 #[test]
 fn shared_log_is_verified_whole_and_shown_per_group() {
     let directory = tempfile::tempdir().unwrap();
-    let mut host = Host::at(directory.path());
+    let mut logs = open_shared(directory.path());
+    let mut store = StoreId::default();
     for (group, indices) in [(0, 1..=1), (7, 11..=13), (8, 21..=22), (9, 31..=31)] {
-        host.write(group, indices.map(entry).map(Op::Put).collect());
+        let mut log = logs.log(GroupId(group)).unwrap();
+        let recovered = log.attach(&identity()).unwrap();
+        write(&mut log, 1, indices.map(entry).map(Op::Put));
+        if group == 8 {
+            let mark = take_snapshot(&log, 20);
+            write(&mut log, 2, [vote(), mark]);
+            store = recovered.store;
+        }
     }
-    host.write(8, vote(1));
-    host.remove(9);
-    host.take_snapshot(8, 20, b"a state").unwrap();
-    host.write(8, [Op::SnapshotMark(mark(20))].into_iter().collect());
-    let store = host.restart(8).store;
-    drop(host);
+    block_on(logs.remove(GroupId(9))).unwrap();
+    drop(logs);
     // The second iteration checks the log after a start has merged all batches into one batch.
     for _ in 0..2 {
         let message = verify(directory.path());
@@ -417,7 +491,7 @@ fn shared_log_is_verified_whole_and_shown_per_group() {
                 group == "8"
             );
         }
-        drop(Host::at(directory.path()));
+        drop(open_shared(directory.path()));
     }
     for command in ["inspect", "export"] {
         let removed = run(&[command, "--group", "9"], directory.path());
