@@ -12,7 +12,6 @@
 //! | `custom_storage` | a custom log storage, and its conformance suite |
 //! | `custom_transport` | a custom transport over Unix sockets, and its conformance suite |
 //! | `simulate` | a search for bugs in simulated clusters |
-//! | `incident` | a timeline of a cluster, drawn from the logs of its nodes |
 //! | `kv` | runs `extensions/kv`, a key-value store for Redis clients |
 //!
 //! Because of additional dependencies, some examples are separate packages.

@@ -1,9 +1,8 @@
 //! [`Recording`]: the events of several nodes, and an HTML viewer for them.
 //!
 //! The [simulator of one cluster](crate::simulator::Run::recording) and the [simulator of many
-//! groups](crate::groups::run_recorded) produce recordings. The example `incident` builds a
-//! recording from the log lines of real nodes. [`page`](Recording::page) returns a self-contained
-//! HTML file that needs no network.
+//! groups](crate::groups::run_recorded) produce recordings. [`page`](Recording::page) returns a
+//! self-contained HTML file that needs no network.
 //!
 //! # The format
 //!

@@ -5,7 +5,6 @@ use std::process::Command;
 
 use serde_json::Value;
 use tests::process::output_of;
-use tests::programs;
 use tests::wait::eventually_blocking;
 
 use crate::files::Files;
@@ -67,7 +66,7 @@ fn text_log_has_time_and_level_and_escapes_names() {
 }
 
 #[test]
-fn json_log_by_flag_or_variable_is_read_by_incident() {
+fn json_log_by_flag_or_variable_has_time_level_and_span() {
     let files = Files::new();
     let paths = logs_of(&files, |id, command| {
         command.args(["--cluster", HOSTILE_NAME, "--value-bytes-max", "60MB"]);
@@ -94,26 +93,6 @@ fn json_log_by_flag_or_variable_is_read_by_incident() {
                 .iter()
                 .any(|line| line["span"]["cluster"] == HOSTILE_NAME),
             "{log}"
-        );
-    }
-    // The example needs Raft, though it reads the logs of any engine.
-    if cfg!(feature = "raft") {
-        let page = files.path("incident.html");
-        let printed = output_of(
-            Command::new(programs::example("incident"))
-                .args(["--html", &page])
-                .args(&paths),
-        );
-        assert!(
-            printed
-                .as_ref()
-                .is_ok_and(|printed| !printed.contains("skipped")),
-            "{printed:?}"
-        );
-        assert!(
-            fs::read_to_string(page)
-                .unwrap()
-                .contains("Log lines of 3 nodes")
         );
     }
 }
