@@ -140,7 +140,6 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Action {
     /// Runs a node until Ctrl-C or SIGTERM
-    #[command(alias = "member")]
     Node {
         /// The position of this node in --peers and --endpoints, counted from 1
         id: u64,

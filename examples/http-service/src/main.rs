@@ -10,8 +10,6 @@
 //! A write names the version that it replaces. So the write takes effect at most once, even if a
 //! client retries after a lost response.
 
-mod legacy;
-
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -155,11 +153,11 @@ fn routes(node: Node<Settings>) -> Router {
 }
 
 fn main() -> ExitCode {
-    let service = Service::in_memory("http-service", Settings::default)
+    Service::in_memory("http-service", Settings::default)
         .engine::<Raft>()
         .about("Settings with versions, over HTTP")
         .version(env!("CARGO_PKG_VERSION"))
         .cluster("settings")
-        .routes(|context| routes(context.node));
-    legacy::run(service)
+        .routes(|context| routes(context.node))
+        .run()
 }

@@ -16,12 +16,8 @@ fn start_all(cluster: &mut ProcessCluster) {
         "serve --id {{id}} --data {{data}} --gateway-listen {{host}}:{{http}} --client-listen {{host}}:{{client}} --peer {}",
         cluster.address_list(1..=3, "peer")
     );
-    let released = format!(
-        "{{id}} --http {{host}}:{{http}} --data {{data}} --peers {}",
-        cluster.addresses(1..=3, "peer")
-    );
-    for (id, arguments) in (1..).zip([&serve, &released, &released]) {
-        let mut command = cluster.command_for(id, env!("CARGO_BIN_EXE_http-service"), arguments);
+    for id in 1..=3 {
+        let mut command = cluster.command_for(id, env!("CARGO_BIN_EXE_http-service"), &serve);
         cluster.launch(id, &mut command);
     }
 }
@@ -89,12 +85,6 @@ fn settings_survive_kill_and_full_restart() {
         "{status} {problem}"
     );
     assert_eq!(three.send("GET", "/health", "").0, 200);
-    // The released command line serves every origin, and only the service's own routes.
-    let origin = "Origin: https://example.com\r\n";
-    for (request, expected) in [("GET /health", 200), ("GET /v1/changes", 404)] {
-        let response = http::send(&three.0, request, origin, "").unwrap();
-        assert_eq!(http::status_and_body(&response).0, expected, "{request}");
-    }
 
     cluster.kill(1);
     let mut response = two.put("light", 1);

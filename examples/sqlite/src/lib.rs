@@ -16,7 +16,6 @@
 //! | `guard.rs` | a connection for clients' SQL: the authorizer, the limits, and the two kinds of errors |
 //! | `functions.rs` | replacements for the SQL functions that are not deterministic |
 //! | `main.rs`, `http.rs`, `json.rs` | the program: a member with its webhook and change feed, and a client |
-//! | `legacy.rs` | converts the command lines of release 0.1.2 |
 
 mod batch;
 mod checkpointer;

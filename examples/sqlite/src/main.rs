@@ -3,7 +3,6 @@
 
 mod http;
 mod json;
-mod legacy;
 
 use std::io::{Write, stdout};
 use std::process::ExitCode;
@@ -132,5 +131,5 @@ fn main() -> ExitCode {
             "Run statements that only read, on one linearizable view",
             query,
         )
-        .run_with(legacy::words())
+        .run()
 }

@@ -30,7 +30,7 @@ impl Cluster {
         members.write_file("operator.secret", "the secret of the operators");
         let settings = format!(
             "engine = '{engine}'
-            peers = '{}'
+            peer = '{}'
             tls-cert = 'node.pem'
             tls-key = 'key.pem'
             tls-ca = 'ca.pem'

@@ -39,7 +39,7 @@ impl Cluster {
         let mut program =
             self.members
                 .command_for(id, env!("CARGO_BIN_EXE_replicated-sqlite"), arguments);
-        program.args(["--peers", &self.members.address_list(1..=id, "peer")]);
+        program.args(["--peer", &self.members.address_list(1..=id, "peer")]);
         self.members.launch(
             id,
             program.args(if id == 1 {

@@ -532,9 +532,9 @@ fn existing_database_that_cannot_be_replicated_is_refused() {
     }
 }
 
-/// A member of the last release stores this text, so any other text would diverge in an upgrade.
+/// The text is part of the state, so members with another text would diverge in an upgrade.
 #[tokio::test]
-async fn report_of_timer_with_two_statements_has_the_released_text() {
+async fn report_of_timer_with_two_statements_has_a_fixed_text() {
     let single = Single::start();
     single
         .execute(&["INSERT INTO quorate_timers VALUES (7, -1, 'SELECT 1; SELECT 2')"])

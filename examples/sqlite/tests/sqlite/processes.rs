@@ -94,29 +94,25 @@ impl Cluster {
     }
 
     fn program(&self) -> Program {
-        let members = self.members.address_list(1..=3, "client");
+        let members = self.members.addresses(1..=3, "client");
         let arguments = format!(
-            "--secret secret --cluster {} --members {members}",
+            "--secret-file secret --cluster {} --endpoint {members}",
             self.name
         );
         self.members.command_for(1, PROGRAM, &arguments)
     }
 
-    /// Starts member 2 with the command line of release 0.1.2, as [`run`](Self::run) has it.
     fn start_member(&mut self, id: u64) {
         let peers = self.members.address_list(1..=3, "peer");
         let cluster = format!("--cluster {}", self.name);
         let shared = format!(
-            "--data {{id}} --peers {peers} --feed {{host}}:{{feed}} --engine {} --webhook {}",
+            "--data {{id}} --peer {peers} --feed {{host}}:{{feed}} --engine {} --webhook {}",
             self.engine, self.webhook
         );
-        let current = "serve --id {id} --client-listen {host}:{client} --secret-file secret --client-admin-secret-file secret";
+        let serve = "serve --id {id} --client-listen {host}:{client} --secret-file secret --client-admin-secret-file secret";
         let arguments = match id {
-            2 => format!(
-                "--secret secret {cluster} serve 2 --listen {{host}}:{{client}} {shared} --initial initial"
-            ),
-            4 => format!("{current} {cluster} {shared} --peer-listen {{host}}:{{peer}}"),
-            _ => format!("{current} {cluster} {shared} --initial initial"),
+            4 => format!("{serve} {cluster} {shared} --peer-listen {{host}}:{{peer}}"),
+            _ => format!("{serve} {cluster} {shared} --initial initial"),
         };
         let mut program = self.members.command_for(id, PROGRAM, &arguments);
         self.members.launch(id, &mut program);

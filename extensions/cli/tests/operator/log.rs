@@ -42,7 +42,7 @@ fn open(directory: &Path) -> Result<FileLog, StorageError> {
 
 /// Opens the log in `directory` as a starting host does.
 fn open_shared(directory: &Path) -> SharedFileLog {
-    let mut logs = SharedFileLog::open(directory, log_config()).unwrap();
+    let mut logs = SharedFileLog::open_with_config(directory, log_config()).unwrap();
     logs.attach(&identity()).unwrap();
     logs
 }

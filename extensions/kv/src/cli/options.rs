@@ -41,7 +41,7 @@ pub(crate) struct Options {
     pub port: u16,
     /// The port of the first node for `quorate-kv client` and for `quorate`. The other nodes use
     /// the next two ports. Off by default.
-    #[arg(long, alias = "sessions-port", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65533))]
     pub client_port: Option<u16>,
     /// The port of the first node's status page. The other nodes use the next two ports. Off by
     /// default.
@@ -137,12 +137,12 @@ pub(crate) struct Recovery {
     #[arg(long, value_name = "STORE", value_parser = name, requires = "new_cluster")]
     pub accept_loss_of: Option<String>,
     /// The ID of the new node. By default the ID of the surviving node.
-    #[arg(long, alias = "founder", value_name = "ID", value_parser = node_id)]
+    #[arg(long, value_name = "ID", value_parser = node_id)]
     pub initial_member: Option<u64>,
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
     /// from the same surviving node. By default the cluster starts with a single member, and the
     /// others are added later.
-    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
 }
 
@@ -151,13 +151,7 @@ pub(crate) struct Recovery {
 pub(crate) struct ClientOptions {
     /// The nodes and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401. The
     /// list may include stopped nodes.
-    #[arg(
-        long,
-        alias = "endpoints",
-        value_name = "ID=ADDR",
-        value_delimiter = ',',
-        required = true
-    )]
+    #[arg(long, value_name = "ID=ADDR", value_delimiter = ',', required = true)]
     pub servers: Vec<Peer>,
     /// The cluster's name.
     #[arg(long, default_value = "kv", value_name = "NAME", value_parser = name)]
@@ -184,7 +178,7 @@ pub(crate) struct ClientOptions {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AdminOptions {
     /// The address at which any node serves Redis clients. A port alone means this machine.
-    #[arg(long, aliases = ["client", "endpoints"], default_value = "127.0.0.1:6401", value_name = "ADDR", value_parser = connect_address)]
+    #[arg(long, default_value = "127.0.0.1:6401", value_name = "ADDR", value_parser = connect_address)]
     pub endpoint: String,
     /// A file with the password of the user `admin`, if the node requires a password. By default
     /// the password is taken from REDISCLI_AUTH.
@@ -208,7 +202,7 @@ pub(crate) struct AdminOptions {
 )]
 pub(crate) struct NodeOptions {
     /// The address for Redis clients, such as 0.0.0.0:6379.
-    #[arg(long, alias = "client", value_name = "ADDR", value_parser = listen_address)]
+    #[arg(long, value_name = "ADDR", value_parser = listen_address)]
     pub listen: String,
     /// The address for Redis clients with TLS, such as 0.0.0.0:6380. --listen stays unencrypted,
     /// and may then be a loopback address.
@@ -304,7 +298,7 @@ mod tests {
 
     #[test]
     fn options_with_units_and_bare_ports_parse() {
-        let words = "kv node --id 1 --data d --client :6401 --peer-listen 7000 --peer 1=a:7000 --value-bytes-max 1MB \
+        let words = "kv node --id 1 --data d --listen :6401 --peer-listen 7000 --peer 1=a:7000 --value-bytes-max 1MB \
                      --election-timeout-ms 2s --engine";
         let engine = EngineChoice::value_variants()[0]
             .to_possible_value()
@@ -350,23 +344,6 @@ mod tests {
                 .to_string()
                 .ends_with(concat!("kv ", env!("CARGO_PKG_VERSION"), "\n")),
             "{printed}"
-        );
-    }
-
-    #[test]
-    fn released_flag_aliases_parse() {
-        let recovery = |words: &str| match Options::parse_from(words.split(' ')).subcommand {
-            Some(Subcommand::UnsafelyRecover(recovery)) => {
-                (recovery.initial_member, recovery.initial_members)
-            }
-            Some(Subcommand::Restore(restore)) => (None, restore.initial_members),
-            other => panic!("parsed as {other:?}"),
-        };
-        let released = "kv unsafely-recover --id 1 --data d --founder 2 --founders 1,2";
-        assert_eq!(recovery(released), (Some(2), vec![1, 2]));
-        assert_eq!(
-            recovery("kv restore f --new-cluster n --into d --founders 1,2"),
-            (None, vec![1, 2])
         );
     }
 

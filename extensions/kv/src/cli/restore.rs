@@ -36,7 +36,7 @@ pub(crate) struct Restore {
     /// All initial members of the new cluster, such as 1,2,3. Run this command for each of them,
     /// with the same backup. By default the cluster starts with a single member, and the others are
     /// added later.
-    #[arg(long, alias = "founders", value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
     /// The engine of the new cluster.
     #[arg(long, value_enum, ignore_case = true, default_value_t)]

@@ -28,7 +28,7 @@ fn values_with_units_and_windows_line_endings_are_accepted() {
     let mut client = kv();
     client.args([
         "client",
-        "--endpoints",
+        "--servers",
         &servers,
         "--deadline",
         "1m0.5s",
@@ -45,7 +45,7 @@ fn values_with_units_and_windows_line_endings_are_accepted() {
         Ok("1")
     );
     let endpoint = format!("http://127.0.0.1:{}/", cluster.port(2, "redis"));
-    output_of(kv().args(["admin", "--endpoints", &endpoint, "members\r"])).unwrap();
+    output_of(kv().args(["admin", "--endpoint", &endpoint, "members\r"])).unwrap();
 }
 
 #[test]

@@ -16,7 +16,6 @@ use tokio::net::TcpStream;
 pub enum ListenerTls {}
 
 #[cfg(not(feature = "tls"))]
-#[doc(hidden)]
 impl ListenerTls {
     pub fn accept(&self, _: TcpStream) -> Ready<io::Result<(TcpStream, Option<Permission>)>> {
         match *self {}

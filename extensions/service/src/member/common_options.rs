@@ -24,21 +24,16 @@ pub struct CommonOptions {
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub zone: Option<String>,
     /// Labels of this node, which all members can read, such as rack=4,role=reports.
-    #[arg(long = "label", alias = "labels", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
     pub labels: Vec<(String, String)>,
     /// Quarantines a damaged log and rejoins the cluster. The node does not vote until it has been
     /// readmitted and has caught up. Without this option, a node with a damaged log does not start.
-    #[arg(long, alias = "quarantine", help_heading = "Recovery")]
+    #[arg(long, help_heading = "Recovery")]
     pub rejoin_if_damaged: bool,
     /// Confirms that the data directory was copied or moved here, that it has the node's newest
     /// state, and that the original will never be used again. Not for a backup if the node has run
     /// since: the backup lacks its later votes and acknowledgements.
-    #[arg(
-        long,
-        alias = "moved",
-        conflicts_with = "rejoin_if_damaged",
-        help_heading = "Recovery"
-    )]
+    #[arg(long, conflicts_with = "rejoin_if_damaged", help_heading = "Recovery")]
     pub accept_moved_data: bool,
     /// The secrets of the client port.
     #[command(flatten)]

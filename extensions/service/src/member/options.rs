@@ -30,7 +30,6 @@ pub struct MemberOptions {
     /// be added to the running cluster.
     #[arg(
         long = "peer",
-        alias = "peers",
         value_name = "ID=ADDR",
         value_delimiter = ',',
         required_unless_present = "seeds"
@@ -46,7 +45,7 @@ pub struct MemberOptions {
     pub join: bool,
     /// The address of the client port, for clients and for the operator's commands, such as
     /// 0.0.0.0:6400.
-    #[arg(long, alias = "sessions", value_name = "ADDR", value_parser = address::listen)]
+    #[arg(long, value_name = "ADDR", value_parser = address::listen)]
     pub client_listen: Option<String>,
     /// Keeps a continuous archive in this directory, from which the state at any time of the last 7
     /// days can be restored. Use another disk than for --data.

@@ -14,6 +14,8 @@ const FILE: &str = "id = 1\ndata = 'file'\ncluster = 'shop'\npeer = '1=a:7000'\n
 
 fn serve() -> Command {
     let command = MemberOptions::augment_args(Command::new("serve"));
+    // The flags of a service may have aliases.
+    let command = command.mut_arg("zone", |flag| flag.alias("region"));
     configurable(command.args(Configs::default().flags()), "my-shop")
 }
 
@@ -74,9 +76,9 @@ fn flag_overrides_variable_and_variable_overrides_file() {
 fn list_in_any_toml_form_gives_same_peers() {
     for form in [
         "peer = '1=a:7000, 2=b:7000'",
-        "peers = ['1=a:7000', '2=b:7000',]",
+        "peer = ['1=a:7000', '2=b:7000',]",
         "peer = { 1 = 'a:7000', 2 = 'b:7000' }",
-        "[peers]\n1 = 'a:7000'\n2 = 'http://b:7000'",
+        "[peer]\n1 = 'a:7000'\n2 = 'http://b:7000'",
     ] {
         let file = format!("id = 0x1\ndata = 'd'\ncluster = 'shop'\n{form}");
         let (options, _) = read(file, &[], &[]).unwrap();
@@ -131,7 +133,8 @@ fn mistake_in_file_fails_with_line_and_remedy() {
         ("zone = 2027-01-01", "write the value of zone in quotes"),
         ("archive = ''", "write a value, or leave the setting out"),
         ("archive = '~/archive'", "write the whole path"),
-        ("peers = '2=b:7000'", "line 5: peer is also set by "),
+        ("peers = '2=b:7000'", "did you mean peer?"),
+        ("zone = 'a'\nregion = 'b'", "line 6: zone is also set by "),
         ("zone = east", "line 5: "),
         ("zone: east", "the file is TOML"),
         ("seeds = 'a:7000'\nexpect = 3", "is set by "),
@@ -168,9 +171,9 @@ fn mistake_in_variable_fails_with_its_name() {
             ("MY_SHOP_SECRETFILE", "s"),
             "did you mean MY_SHOP_SECRET_FILE?",
         ),
-        (("MY_SHOP_PEERS", "2=b:7000"), "are the same setting"),
+        (("MY_SHOP_REGION", "b"), "are the same setting"),
     ] {
-        let message = read(FILE, &[variable, ("MY_SHOP_PEER", "1=a:7000")], &[]).unwrap_err();
+        let message = read(FILE, &[variable, ("MY_SHOP_ZONE", "a")], &[]).unwrap_err();
         assert!(message.contains(expected), "{message}");
     }
 }
