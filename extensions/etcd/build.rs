@@ -30,21 +30,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         compiler.encode_file_descriptor_set(),
     )?;
     let mut descriptors = compiler.file_descriptor_set();
-    // Range, Put and Watch are implemented without tonic's generated servers, in `src/services`. A
-    // generated method would encode each response as a whole (Range, Watch), and allocate large
-    // buffers for each call (Put).
+    // These methods and Watch are implemented without tonic's generated servers, in `src/services`.
+    // A generated method would encode each response as a whole, and allocate large buffers for each
+    // call.
     for file in &mut descriptors.file {
-        // The structs were released without this field, and programs construct them.
-        file.message_type.iter_mut().for_each(|message| {
-            message
-                .field
-                .retain(|field| field.name() != "hashed_password");
-        });
         file.service.retain(|service| service.name() != "Watch");
         file.service.iter_mut().for_each(|service| {
             service
                 .method
-                .retain(|method| !["Range", "Put"].contains(&method.name()));
+                .retain(|method| !["Range", "Put", "DeleteRange", "Txn"].contains(&method.name()));
         });
     }
     let secret = SECRET.map(|message| format!(".etcdserverpb.{message}"));

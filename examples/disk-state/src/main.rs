@@ -266,7 +266,7 @@ async fn run() -> Result<(), DiskError> {
 }
 
 #[test]
-fn import_of_released_snapshot_loads_all_texts() -> Result<(), DiskError> {
+fn import_of_json_snapshot_loads_all_texts() -> Result<(), DiskError> {
     let directory = tempfile::tempdir()?;
     let texts = Texts::open(directory.path())?;
     texts.import(0, &mut &br#"17["a","first"]["b","second text"]"#[..])?;

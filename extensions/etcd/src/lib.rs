@@ -34,14 +34,15 @@
 //! The module `server` accepts connections and routes requests to `services`, through the memory
 //! budgets of `intake`. The services share a `member`, which wraps the node, and the framing and
 //! errors in `grpc`. `state` and `accounts` are the state machine, and `snapshot` converts it to
-//! and from etcd's file format. `gateway` translates JSON requests into calls of the same services.
+//! and from etcd's file format. `format` has the other stored formats. `gateway` translates JSON
+//! requests into calls of the same services.
 //!
 //! The store has etcd's semantics, so this crate only translates: messages into commands and
 //! queries, and errors into etcd's codes and texts, which clients compare exactly.
 
 mod accounts;
-mod compat;
 mod config;
+mod format;
 mod gateway;
 mod grpc;
 mod intake;
@@ -54,11 +55,6 @@ mod state;
 pub mod wire;
 
 pub use accounts::{Access, AccountChange, AccountRefusal, Caller, Hidden};
-#[doc(hidden)]
-pub use compat::Offer;
-#[doc(hidden)]
-#[allow(deprecated, reason = "a released name")]
-pub use compat::hex_ids::ids_in_hex;
 pub use config::ServerConfig;
 pub use member::{VERSION, member_id};
 pub use metrics::Meters;

@@ -50,6 +50,7 @@
 //! | `protocol` | RESP, and the translation of Redis commands to commands of the state machine |
 //! | `server` | the Redis listener and its connections |
 //! | `member` | a member of `quorate-service` with the Redis listeners, on a dedicated thread |
+//! | `format` | the readers of cluster names in stored data |
 //! | `cli` | the command line and its subcommands |
 
 // The root package has this crate as a dev-dependency under any combination of features.
@@ -63,14 +64,13 @@
 mod cli;
 mod clock;
 mod console;
+mod format;
 #[doc(hidden)]
 pub mod internal;
 mod member;
 mod protocol;
 mod server;
-// Public only because its path is released. Import its items from `internal`.
-#[doc(hidden)]
-pub mod state;
+mod state;
 mod tls;
 mod units;
 

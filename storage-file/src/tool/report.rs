@@ -1,4 +1,4 @@
-//! Formats the output of `quorate-log` as text or JSON.
+//! Formats the output of `quorate log` as text or JSON.
 
 use consensus_api::{Entry, GroupId, Op, StorageError};
 use serde_json::json;

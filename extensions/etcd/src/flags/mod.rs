@@ -209,22 +209,11 @@ impl Flags {
             || entry.is_switch && is_off(value)
             || (entry.name, value) == ("proxy", "off");
         match entry.effect {
-            Effect::Supported { .. } | Effect::Deprecated(_)
-                if entry.is_switch && !is_off && !is_on(value) =>
-            {
+            Effect::Supported { .. } if entry.is_switch && !is_off && !is_on(value) => {
                 return Err(format!("{given_as} is {value:?}: write true or false"));
             }
             Effect::Supported { .. } => {
                 self.values.insert(entry.name, value.to_owned());
-            }
-            Effect::Deprecated(why) => {
-                // Recorded, so that the flag takes precedence over its environment variable.
-                self.values.insert(entry.name, value.to_owned());
-                if !value.is_empty() {
-                    self.warnings.push(format!(
-                        "{given_as} is deprecated and has no effect: {why}; remove it"
-                    ));
-                }
             }
             Effect::Ignored(why) if !is_off => {
                 self.warnings
@@ -267,7 +256,7 @@ impl Flags {
     /// A message that lists the valid values.
     pub fn logging(&self) -> Result<Logging, String> {
         let format = match self.given("log-format") {
-            // Earlier releases ignore this flag, so an unknown format must not prevent the start.
+            // The format of the log is no reason to keep a member down.
             Some(name) => name.parse().unwrap_or_else(|remedy| {
                 eprintln!("--log-format={name:?} is ignored: {remedy}");
                 LogFormat::Text

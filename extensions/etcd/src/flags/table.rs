@@ -21,9 +21,6 @@ pub(super) enum Effect {
     },
     /// The flag is ignored for this reason. Helm charts and unit files may keep setting it.
     Ignored(&'static str),
-    /// The flag belongs to this server and is ignored for this reason. Its value is still
-    /// validated.
-    Deprecated(&'static str),
     /// The flag is rejected, with this remedy.
     Refused(&'static str),
     /// The flag selects etcd's discovery service. It is rejected only at the first start, because
@@ -60,14 +57,6 @@ const fn ignored_switch(name: &'static str, why: &'static str) -> Entry {
         name,
         is_switch: true,
         effect: Effect::Ignored(why),
-    }
-}
-
-const fn deprecated_switch(name: &'static str, why: &'static str) -> Entry {
-    Entry {
-        name,
-        is_switch: true,
-        effect: Effect::Deprecated(why),
     }
 }
 
@@ -355,7 +344,6 @@ pub(super) const TABLE: &[Entry] = &[
         "10",
         "the bcrypt cost of password hashes, from 4 to 31",
     ),
-    deprecated_switch("busy-poll", "members do not busy-poll"),
     supported("log-level", "info", "error, warn, info, debug or trace"),
     supported_switch(
         "enable-grpc-gateway",

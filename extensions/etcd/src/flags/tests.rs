@@ -68,34 +68,6 @@ fn switch_without_value_is_true_and_other_words_are_rejected() {
 }
 
 #[test]
-fn busy_poll_flag_is_validated_and_only_warns() {
-    let default = settings(&[]).unwrap().server;
-    for (flag, warnings) in [
-        ("--busy-poll", 1),
-        ("--busy-poll=false", 1),
-        ("--busy-poll=", 0),
-    ] {
-        let flags = read(&[flag], &[("ETCD_BUSY_POLL", "overridden")]).unwrap();
-        assert_eq!(flags.warnings.len(), warnings, "{flag}");
-        assert!(
-            flags
-                .warnings
-                .iter()
-                .all(|warning| warning.contains("is deprecated and has no effect"))
-        );
-        assert_eq!(
-            Settings::from_flags(&flags).unwrap().server,
-            default,
-            "{flag}"
-        );
-    }
-    assert_eq!(
-        settings(&["--busy-poll=off"]).unwrap_err(),
-        r#"--busy-poll is "off": write true or false"#
-    );
-}
-
-#[test]
 fn helm_chart_flags_are_parsed() {
     let urls = "http://10.0.0.1:2380";
     let settings = settings(&[

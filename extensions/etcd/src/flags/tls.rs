@@ -283,8 +283,8 @@ impl TlsFlags<'_> {
         Ok(())
     }
 
-    /// Returns true if `flag` names TLS 1.2. An invalid value is not an error, because released
-    /// versions accept any value.
+    /// Returns true if `flag` names TLS 1.2. An invalid value selects the stricter TLS 1.3, with a
+    /// warning.
     fn is_tls12(&mut self, flag: &str) -> bool {
         let value = self.flags.value(flag);
         let version = value.to_ascii_uppercase();

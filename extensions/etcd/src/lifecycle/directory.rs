@@ -25,6 +25,7 @@ use durable::internal::LockedFile;
 use program::Explanation;
 use quorate::storage::StoppedLog;
 
+use super::format::decode_origin;
 use super::origin::Origin;
 
 const ORIGIN: &str = "origin.json";
@@ -120,9 +121,7 @@ impl DataDirectory {
     pub(super) fn load_origin(&self) -> Result<Option<Origin>, String> {
         let file = self.path.join(ORIGIN);
         match fs::read(&file) {
-            // An interrupted first start of version 0.1.1 leaves an empty file.
-            Ok(text) if text.is_empty() => Ok(None),
-            Ok(text) => serde_json::from_slice(&text).map(Some).map_err(at(&file)),
+            Ok(bytes) => decode_origin(&bytes).map_err(at(&file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(at(&file)(error)),
         }

@@ -63,7 +63,7 @@ pub(super) async fn learn_origin(
             }
             Err(QueryError::Unsupported) => {
                 tracing::warn!(
-                    "the other members run version 0.1.1, or a proxy closes the connections to them; so this member relies on \
+                    "the connections to the other members are closed at once, for example by a proxy; so this member relies on \
                      --initial-cluster-token and --initial-cluster, which must be those of the cluster"
                 );
                 break unfinished

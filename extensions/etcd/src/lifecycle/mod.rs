@@ -12,6 +12,7 @@
 
 mod directory;
 mod force_new_cluster;
+mod format;
 mod join;
 mod log_replay;
 mod monitor;
@@ -215,7 +216,6 @@ impl Lifecycle {
             origin,
             protocol,
             node: node.clone(),
-            server: server.clone(),
         }
         .run()
     }

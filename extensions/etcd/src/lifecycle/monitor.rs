@@ -13,7 +13,7 @@ use std::time::Duration;
 use program::Explanation;
 use quorate::transport::ConnectionState;
 use quorate::{Node, NodeId, Status};
-use quorate_etcd::{Server, State};
+use quorate_etcd::State;
 use tokio::time::sleep;
 
 use super::directory::DataDirectory;
@@ -37,7 +37,6 @@ pub(super) struct Monitor {
     /// The protocol by which the member asks its peers for the member list.
     pub(super) protocol: RosterProtocol,
     pub(super) node: Node<State>,
-    pub(super) server: Server,
 }
 
 impl Monitor {
@@ -99,13 +98,9 @@ impl Monitor {
             joins: self.origin.joins || !has_same_ids,
             members,
             evidence: Evidence::Log,
-            // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that
-            // the name determines.
-            has_random_id: self.origin.has_random_id && self.node.cluster_id().is_some(),
             ..self.origin.clone()
         };
         if updated != self.origin {
-            self.server.set_random_cluster_id(updated.has_random_id);
             self.directory.save_origin(&updated)?;
             self.origin = updated;
         }

@@ -13,7 +13,7 @@ const SEPARATOR: char = '~';
 const SUFFIX_DIGITS: usize = 16;
 
 /// The content of `origin.json`. As in etcd, the `--initial-*` flags apply only until this file
-/// exists. Version 0.1.1 writes and reads only the first four fields.
+/// exists.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Origin {
     /// The cluster's name: its token, with a suffix if the cluster replaces another cluster of that
@@ -26,23 +26,19 @@ pub struct Origin {
     /// The last known members, including this member, with their addresses.
     pub members: Vec<(NodeId, String)>,
     /// The source of `cluster` and `id`.
-    #[serde(default)]
     pub evidence: Evidence,
-    /// Whether clients see the random cluster ID. A cluster that version 0.1.1 has bootstrapped
-    /// keeps the ID that its name determines.
-    #[serde(default)]
+    /// Whether clients see the random cluster ID. Otherwise they see the ID that the cluster's name
+    /// determines.
     pub has_random_id: bool,
     /// Whether the last start had `--force-new-cluster`.
-    #[serde(default)]
     pub was_forced: bool,
 }
 
 /// The source of the cluster name and the member ID in an [`Origin`].
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Evidence {
     /// They were derived from the flags, and may be wrong.
-    #[default]
     Flags,
     /// A peer has reported them.
     Peer,
@@ -143,16 +139,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    #[test]
-    fn origin_of_released_version_keeps_cluster_id_of_its_name() {
-        let text = r#"{"cluster": "a", "id": 7, "joins": true, "members": [[7, "b:1"]]}"#;
-        let origin: Origin = serde_json::from_str(text).unwrap();
-        assert_eq!(
-            (origin.has_random_id, origin.was_forced, origin.evidence),
-            (false, false, Evidence::Flags)
-        );
-    }
 
     proptest! {
         #[test]

@@ -10,8 +10,7 @@
 //! caller  32 random bytes; proof of 32 bytes
 //! member  u32 length, little-endian; a Response in JSON; proof of 32 bytes
 //! ```
-//! Without a secret, a proof consists of zeros. A member of version 0.1.1 closes the connection
-//! after the preamble.
+//! Without a secret, a proof consists of zeros.
 
 use std::fmt::Display;
 use std::io;
@@ -42,7 +41,7 @@ const WRONG_SECRET: &str = "the peer secrets differ; give all members the same -
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Roster {
     pub(super) cluster: String,
-    /// The node's cluster ID. `None` while a member runs version 0.1.1.
+    /// The node's cluster ID. `None` until the members have agreed on an ID.
     pub(super) cluster_id: Option<ClusterId>,
     /// Whether clients see the random cluster ID.
     pub(super) has_random_id: bool,
@@ -80,7 +79,7 @@ impl Roster {
 pub(super) enum QueryError {
     /// The peer did not accept the connection, or did not respond to the preamble.
     Unreachable(String),
-    /// The peer closed the connection after the preamble, as version 0.1.1 does.
+    /// The peer closed the connection after the preamble, as a proxy may do.
     Unsupported,
     /// The peer supports queries, but this query failed.
     Failed(String),

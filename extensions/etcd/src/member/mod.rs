@@ -225,29 +225,15 @@ impl MemberHandle {
         if !self.random_ids().of_cluster.load(Ordering::Relaxed) {
             return self.shared.named_cluster_id;
         }
-        let is_member = self
-            .shared
-            .status
-            .borrow()
-            .membership
-            .store(self.node().id())
-            .is_some();
-        match self.node().cluster_id() {
-            Some(id) => id.0.first_chunk().copied().map_or(0, u64::from_be_bytes),
-            // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that
-            // the name determines.
-            None if is_member => self.shared.named_cluster_id,
-            None => 0,
-        }
+        self.node()
+            .cluster_id()
+            .and_then(|id| id.0.first_chunk().copied())
+            .map_or(0, u64::from_be_bytes)
     }
 
     /// Returns the ID for a new member at `peer_urls`.
     pub(crate) fn new_member_id(&self, peer_urls: &[String]) -> Result<NodeId, Status> {
-        // The node has a cluster ID once no member runs version 0.1.1, which derives its own ID
-        // from its flags.
-        if !self.random_ids().of_members.load(Ordering::Relaxed)
-            || self.node().cluster_id().is_none()
-        {
+        if !self.random_ids().of_members.load(Ordering::Relaxed) {
             return Ok(member_id(self.node().cluster().as_str(), peer_urls));
         }
         getrandom::u64()
@@ -282,8 +268,7 @@ impl MemberHandle {
     pub(crate) fn command(&self, command: coordination::Command) -> Command {
         match &self.caller {
             Caller::Nobody => Command::Store(command),
-            // Members of an earlier version cannot decode callers. With such members,
-            // authentication is disabled.
+            // A command with a caller is refused until the version with accounts is agreed.
             _ if !self.accounts().is_enabled() => Command::Store(command),
             caller => Command::As(caller.clone(), command),
         }
@@ -303,8 +288,7 @@ impl MemberHandle {
             && !measures_time.load(Ordering::Relaxed)
         {
             // Switch leases to monotonic time first, or the first lease would start on log time,
-            // which follows wall clocks. Members of an earlier version support only log time, and
-            // the switch is then refused.
+            // which follows wall clocks. The switch is refused until its version is agreed.
             match self
                 .node()
                 .propose(coordination::Command::MEASURE.into())

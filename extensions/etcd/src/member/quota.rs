@@ -118,8 +118,8 @@ impl MemberHandle {
                 .any(|alarm| alarm.kind == Alarm::NO_SPACE);
             (limits.quotas.of(self.node().id()).is_some(), is_alarmed)
         };
-        // While a member runs an earlier version, the state has no quotas, and each member limits
-        // its own clients.
+        // The state has no quotas until their version is agreed, so each member limits its own
+        // clients.
         let is_full =
             !is_published && self.feeds().size_bytes() + added_bytes > self.own_quota_bytes();
         // Another member may have just cleared the alarm.

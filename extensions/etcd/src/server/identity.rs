@@ -13,7 +13,7 @@ use crate::wire;
 impl Server {
     /// Makes `MemberAdd` draw a random ID, so that a replaced member does not get the ID of its
     /// predecessor. A new member must then learn its ID from [`members`](Self::members) instead of
-    /// [`member_id`](crate::member_id). Has no effect while a member runs version 0.1.1.
+    /// [`member_id`](crate::member_id).
     pub fn assign_random_member_ids(&self) {
         self.member
             .random_ids()

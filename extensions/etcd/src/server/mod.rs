@@ -58,7 +58,6 @@ use crate::server::gate::Gate;
 pub use crate::server::protocols::{PortServices, Protocols};
 use crate::server::timekeeping::{advance_lease_time, advance_token_time, expire_leases};
 pub use crate::server::tls::{PeerTls, PeerTlsConfig, Tls, TlsConfig};
-use crate::services::auth::hashed_password::{self, UserAdd, UserChangePassword};
 use crate::services::kv::{put, range, transaction};
 use crate::services::watch;
 use crate::state::{Announcement, Feeds, State};
@@ -502,12 +501,6 @@ async fn route_grpc(
         "etcdserverpb.Lease" => dispatch!(LeaseServer),
         "etcdserverpb.Cluster" => dispatch!(ClusterServer),
         "etcdserverpb.Maintenance" => dispatch!(MaintenanceServer),
-        "etcdserverpb.Auth" if method == "UserAdd" => {
-            hashed_password::handle::<UserAdd>(as_caller, request).await
-        }
-        "etcdserverpb.Auth" if method == "UserChangePassword" => {
-            hashed_password::handle::<UserChangePassword>(as_caller, request).await
-        }
         "etcdserverpb.Auth" => dispatch!(AuthServer),
         "v3lockpb.Lock" => dispatch!(LockServer),
         "v3electionpb.Election" => dispatch!(ElectionServer),

@@ -26,16 +26,16 @@ pub(crate) async fn advance_lease_time(member: MemberHandle) {
             sleep(Ticker::EVERY).await;
             continue;
         };
-        // Members of an earlier version use log time and need a tick. After other errors there is
-        // no leader, and lease time must not advance.
+        // Until the version of measured time is agreed, leases use log time and need a tick. After
+        // other errors there is no leader, and lease time must not advance.
         if let Err(Error::Refused { .. }) = node.propose(elapsed.into()).await {
             let _ = node.propose(Command::Tick.into()).await;
         }
     }
 }
 
-/// Ends each lease as soon as its TTL has passed, until the node stops. While a member runs an
-/// earlier version, the lease clock alone ends leases.
+/// Ends each lease as soon as its TTL has passed, until the node stops. Until the version of
+/// exact expiry is agreed, the lease clock alone ends leases.
 pub(crate) async fn expire_leases(member: MemberHandle) {
     let mut takeover = Takeover::default();
     while member.status().borrow().stopped.is_none() {

@@ -378,7 +378,7 @@ impl MemberHandle {
             return Ok(());
         }
         match self.node().set_address(id, address).await {
-            // Leaderless Paxos records no addresses until all its members are upgraded.
+            // Leaderless Paxos records no addresses until its upgrade is finalized.
             Ok(()) | Err(Error::Refused { .. }) => Ok(()),
             Err(error) => Err(from_admin_error(&error)),
         }

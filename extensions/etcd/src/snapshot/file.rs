@@ -2,12 +2,11 @@
 //! it.
 //!
 //! ```text
-//! saved:    a database                                                                      SHA-256 of the preceding
+//! saved:    a database   SHA-256 of the preceding
 //! copied:   a database
-//! legacy:   a backup of quorate   zeros   length of the zeros and this field: u16, little-endian   SHA-256 of the preceding
 //! ```
 //! The content before a hash is a multiple of 512 bytes long, so the file's length shows whether it
-//! has a hash.
+//! has a hash. A [`padded_backup`] is also accepted.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -18,9 +17,8 @@ use sha2::{Digest, Sha256};
 use super::bolt::Reader;
 use super::import::Imported;
 use super::{damaged, truncated};
+use crate::format::padded_backup;
 
-/// The first bytes of a backup in quorate's format.
-pub(super) const BACKUP_MAGIC: &[u8; 8] = b"QRMBACK\n";
 /// The cluster name for a file that records none.
 const UNNAMED: &str = "(etcd)";
 const WRONG_HASH: &str = "the SHA-256 at its end does not match";
@@ -68,16 +66,14 @@ fn convert(
     } else {
         file_bytes
     };
-    let mut magic = Vec::new();
-    file.rewind()?;
-    file.by_ref()
-        .take(BACKUP_MAGIC.len() as u64)
-        .read_to_end(&mut magic)?;
-    if magic == BACKUP_MAGIC {
-        if !has_hash || content_bytes == 0 {
+    if padded_backup::is_padded_backup(&mut file)? {
+        if !has_hash {
             return Err(truncated());
         }
-        return copy_legacy(&mut file, content_bytes, out).map(|()| Vec::new());
+        let mut backup = padded_backup::backup(file, content_bytes)?.ok_or_else(truncated)?;
+        io::copy(&mut backup, out)?;
+        out.flush()?;
+        return Ok(Vec::new());
     }
     // Check the format first, so that an unrelated file is not reported as damaged just because its
     // length suggests a hash.
@@ -129,21 +125,4 @@ fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result
         file.read_exact(&mut expected)?;
     }
     Ok((hash, expected == hash))
-}
-
-/// Copies the backup out of a file in the legacy format. The backup has its own checksums.
-fn copy_legacy(
-    file: &mut (impl Read + Seek),
-    content_bytes: u64,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    let mut padding = [0; 2];
-    file.seek(SeekFrom::Start(content_bytes - padding.len() as u64))?;
-    file.read_exact(&mut padding)?;
-    let backup_bytes = content_bytes
-        .checked_sub(u16::from_le_bytes(padding).into())
-        .ok_or_else(truncated)?;
-    file.rewind()?;
-    io::copy(&mut file.by_ref().take(backup_bytes), out)?;
-    out.flush()
 }

@@ -401,7 +401,7 @@ fn invalid_file_error_names_cause() {
         (&flipped[..], "SHA-256"),
         (&file[..file.len() - 1], "ends early"),
         (&file[..file.len() - 512], "ends early"),
-        (&file::BACKUP_MAGIC[..], "ends early"),
+        (&crate::format::padded_backup::MAGIC[..], "ends early"),
         (&[][..], "not a snapshot"),
         (&[1; 544][..], "not a snapshot"),
         (&other[..], "not a snapshot"),
@@ -438,7 +438,7 @@ async fn backup_from_snapshot_is_deterministic_and_restorable() {
 }
 
 #[tokio::test]
-async fn legacy_format_file_is_restored() {
+async fn padded_backup_is_restored() {
     let builder = Node::builder("old", 1, [1], random_state(4, 20)).engine::<Raft>();
     let node = builder
         .storage(MemoryLog::new())

@@ -8,39 +8,26 @@ pub(crate) mod quotas;
 pub(crate) mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::BytesMut;
-use coordination::{Done, Store, StoreSnapshot, Watches};
-use quorate::machine::{Failure, LogTime, Payload, Snapshot};
+use coordination::{Done, Store, Watches};
+use quorate::machine::{Failure, LogTime};
 use quorate::{ApplyContext, NodeId, Queryable, StateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::accounts::{AccountChange, AccountRefusal, Accounts, Caller};
+pub use crate::format::state_snapshot::StateSnapshot;
+use crate::format::state_snapshot::{encoded, read_header};
 use crate::metrics::Meters;
 use crate::state::quotas::Quotas;
 pub use crate::state::tokens::TokenExtension;
 use crate::state::tokens::{ExtendedTokens, TokenId};
 use crate::wire::AlarmType;
 
-/// Magic of a snapshot without accounts. It is followed by the members, with a length prefix (u32,
-/// little-endian), and the store's snapshot.
-const MAGIC: &[u8; 8] = b"QRETCD01";
-/// Magic of a snapshot with accounts. It is followed by the length-prefixed accounts, and then by
-/// the same parts as [`MAGIC`]. It is used only if there are accounts, so that members of the
-/// previous version can read all other snapshots.
-const MAGIC_WITH_ACCOUNTS: &[u8; 8] = b"QRETCD02";
-/// Magic of a snapshot with alarms. It is followed by the length-prefixed alarms, and then by
-/// either of the other two formats.
-const MAGIC_WITH_ALARMS: &[u8; 8] = b"QRETCD03";
-/// Magic of a snapshot with quotas or extended tokens. It is followed by a length-prefixed
-/// [`LimitsPart`], and then by any other format.
-const MAGIC_WITH_LIMITS: &[u8; 8] = b"QRETCD05";
-/// Maximum encoded size of the members' announcements.
-const MEMBERS_BYTES_MAX: u32 = 16 << 20;
 /// The state machine version that added accounts.
 const ACCOUNTS: u32 = 1;
 /// The state machine version that added alarms, and lease time measured by monotonic clocks.
@@ -150,8 +137,8 @@ impl Feeds {
     }
 }
 
-type Members = BTreeMap<NodeId, Announcement>;
-type Alarms = BTreeSet<Alarm>;
+pub(crate) type Members = BTreeMap<NodeId, Announcement>;
+pub(crate) type Alarms = BTreeSet<Alarm>;
 
 /// An alarm. While a NOSPACE alarm is raised, puts and lease grants are rejected. Any alarm fails
 /// the endpoint `/health`.
@@ -488,8 +475,7 @@ impl StateMachine for State {
     fn digest(&self) -> Option<u64> {
         let digest =
             |part: io::Result<BytesMut>| part.map_or(0, |part| u64::from(crc32c::crc32c(&part)));
-        // Without accounts, the digest equals that of members whose version does not support
-        // accounts.
+        // An empty part counts as 0, so that a part that a new version adds changes no digest.
         let accounts = if self.accounts.is_untouched() {
             0
         } else {
@@ -524,121 +510,6 @@ impl Queryable for State {
     type Answer = ();
 
     fn query(&self, (): ()) {}
-}
-
-/// A point-in-time snapshot of a [`State`]. It shares its data with the live state.
-#[derive(Clone, Debug)]
-pub struct StateSnapshot {
-    store: StoreSnapshot,
-    members: Members,
-    accounts: Arc<Accounts>,
-    alarms: Alarms,
-    quotas: Quotas,
-    tokens: ExtendedTokens,
-    time: LogTime,
-}
-
-/// The parts of an encoded snapshot that precede the store.
-struct SnapshotHeader {
-    limits: LimitsPart,
-    alarms: Alarms,
-    accounts: Accounts,
-    members: Members,
-}
-
-/// The quotas, the extended tokens, and the log time by which a restarted member checks tokens
-/// until it applies a command.
-type LimitsPart = (Quotas, Vec<(TokenId, u64)>, LogTime);
-
-impl Snapshot for StateSnapshot {
-    fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        let tokens = self.tokens.to_list();
-        if !self.quotas.is_empty() || !tokens.is_empty() {
-            out.write_all(MAGIC_WITH_LIMITS)?;
-            write_part::<LimitsPart>(&(self.quotas, tokens, self.time), out)?;
-        }
-        if !self.alarms.is_empty() {
-            out.write_all(MAGIC_WITH_ALARMS)?;
-            write_part(&self.alarms, out)?;
-        }
-        if self.accounts.is_untouched() {
-            out.write_all(MAGIC)?;
-        } else {
-            out.write_all(MAGIC_WITH_ACCOUNTS)?;
-            write_part(&*self.accounts, out)?;
-        }
-        write_part(&self.members, out)?;
-        self.store.write_to(out)
-    }
-}
-
-fn encoded(part: &impl Payload) -> io::Result<BytesMut> {
-    let mut bytes = BytesMut::new();
-    part.encode(&mut bytes).map_err(io::Error::other)?;
-    Ok(bytes)
-}
-
-/// Writes `part` with its length as a prefix.
-fn write_part<T: Payload>(part: &T, out: &mut dyn Write) -> io::Result<()> {
-    let part = encoded(part)?;
-    out.write_all(
-        &u32::try_from(part.len())
-            .map_err(io::Error::other)?
-            .to_le_bytes(),
-    )?;
-    out.write_all(&part)
-}
-
-/// Reads the parts of a snapshot that precede the store.
-fn read_header(from: &mut dyn Read) -> Result<SnapshotHeader, Failure> {
-    let mut magic = [0; MAGIC.len()];
-    from.read_exact(&mut magic)?;
-    let mut limits = LimitsPart::default();
-    if &magic == MAGIC_WITH_LIMITS {
-        limits = read_part(from, u32::MAX)?;
-        from.read_exact(&mut magic)?;
-    }
-    let mut alarms = Alarms::new();
-    if &magic == MAGIC_WITH_ALARMS {
-        alarms = read_part(from, u32::MAX)?;
-        from.read_exact(&mut magic)?;
-    }
-    let mut accounts = match &magic {
-        MAGIC => Accounts::default(),
-        MAGIC_WITH_ACCOUNTS => read_part(from, u32::MAX)?,
-        _ => {
-            return Err(Failure(
-                "the snapshot was not written by quorate-etcd".to_owned(),
-            ));
-        }
-    };
-    accounts.recompute_derived();
-    let members = read_part(from, MEMBERS_BYTES_MAX)?;
-    Ok(SnapshotHeader {
-        limits,
-        alarms,
-        accounts,
-        members,
-    })
-}
-
-/// Reads a length-prefixed part of at most `bytes_max` bytes.
-fn read_part<T: Payload>(from: &mut dyn Read, bytes_max: u32) -> Result<T, Failure> {
-    let mut length = [0; 4];
-    from.read_exact(&mut length)?;
-    let length = u32::from_le_bytes(length);
-    if length > bytes_max {
-        return Err(Failure(format!(
-            "a part of the snapshot would take {length} bytes"
-        )));
-    }
-    // Allocate for the bytes that arrive, not for the untrusted length.
-    let mut part = Vec::new();
-    from.take(length.into()).read_to_end(&mut part)?;
-    if part.len() < length as usize {
-        return Err(Failure("the snapshot ends early".to_owned()));
-    }
-    T::decode(part.into()).map_err(|error| Failure(error.to_string()))
 }
 
 #[cfg(test)]

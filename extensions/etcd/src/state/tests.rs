@@ -1,7 +1,7 @@
 //! Tests of each snapshot format, and of rejected commands.
 
 use coordination::{LeaseId, Put, Transaction};
-use quorate::machine::Index;
+use quorate::machine::{Index, Snapshot};
 
 use super::*;
 use crate::accounts::{Access, Hidden};
@@ -415,8 +415,7 @@ fn large_delete_and_negative_grant_are_refused_until_upgrade() {
     assert_eq!(State::version_needed(&grant), LARGE_DELETES);
     let mut state = State::default();
     assert_eq!(state.machine_version(), LARGE_DELETES);
-    // The version of release 0.1.2.
-    state.version_agreed(3);
+    state.version_agreed(LIMITS);
     put(&mut state, 33 << 20).unwrap();
     let digest = state.digest();
     for command in [grant.clone(), delete_all()] {

@@ -48,7 +48,7 @@ impl ExtendedTokens {
         self.digest
     }
 
-    pub(super) fn to_list(&self) -> Vec<(TokenId, u64)> {
+    pub(crate) fn to_list(&self) -> Vec<(TokenId, u64)> {
         self.ends_ms
             .iter()
             .map(|(token, ends_ms)| (*token, *ends_ms))

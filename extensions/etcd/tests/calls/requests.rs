@@ -386,6 +386,7 @@ async fn enable_auth(node: &Node<State>, channel: &Channel) {
             name,
             password: "secret".to_owned(),
             options: None,
+            hashed_password: String::new(),
         };
         call::<_, AuthUserAddResponse>(channel, "/etcdserverpb.Auth/UserAdd", add)
             .await
@@ -523,6 +524,7 @@ async fn token_after_password_change_or_user_deletion_is_rejected() {
     let change = AuthUserChangePasswordRequest {
         name: "ann".to_owned(),
         password: "other".to_owned(),
+        hashed_password: String::new(),
     };
     let method = "/etcdserverpb.Auth/UserChangePassword";
     let refused =

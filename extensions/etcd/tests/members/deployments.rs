@@ -553,6 +553,7 @@ async fn restarted_member_without_majority_does_not_forget_auth() {
         name: root(),
         password: String::new(),
         options: Some(UserAddOptions { no_password: true }),
+        hashed_password: String::new(),
     };
     first.call(PLAIN, "Auth/UserAdd", add).await.unwrap();
     first

@@ -57,7 +57,7 @@ async fn new_member_without_token_joins_after_failed_attempts() {
 }
 
 #[tokio::test]
-async fn directory_of_failed_join_of_released_version_joins() {
+async fn directory_of_failed_join_with_wrong_identity_joins() {
     let mut cluster = Cluster::start(&engines::requested()).await;
     let added = cluster.add(1, 4).await;
     fs::create_dir(cluster.data(4)).unwrap();

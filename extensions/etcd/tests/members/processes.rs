@@ -310,6 +310,7 @@ impl Cluster {
             name: root(),
             password: "secret".to_owned(),
             options: None,
+            hashed_password: String::new(),
         };
         self.call::<_, AuthUserAddResponse>(adds, "Auth/UserAdd", add)
             .await

@@ -218,8 +218,8 @@ impl RedisPorts {
     ///
     /// # Errors
     /// If clients need a password or secret on some port while another port is open. That includes
-    /// the peer port, where a client could impersonate a member. If clients need neither, as in
-    /// version 0.1.0, an open port causes only a warning.
+    /// the peer port, where a client could impersonate a member. If clients need neither, an open
+    /// port causes only a warning.
     fn check_open_ports(&self, id: NodeId, member: &BoundMember) -> Result<(), Explanation> {
         let options = &member.setup.options;
         let requires_password = self.passwords.are_required();

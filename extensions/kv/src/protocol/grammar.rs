@@ -101,6 +101,7 @@ pub(crate) fn scan(words: &Words<'_>) -> Parsed {
     let cursor = std::str::from_utf8(&words.list[1])
         .ok()
         .and_then(|word| word.parse().ok())
+        .and_then(position_of)
         .ok_or(invalid)?;
     let mut pattern = Bytes::from_static(b"*");
     let mut count = 10;
@@ -128,7 +129,7 @@ pub(crate) fn scan(words: &Words<'_>) -> Parsed {
     }
     Ok(Request::Query(
         Query::Scan {
-            cursor: position_of(cursor),
+            cursor,
             pattern,
             count,
         },

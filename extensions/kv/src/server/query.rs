@@ -26,8 +26,7 @@ use crate::state::store::Store;
 /// Maximum number of keys that a query visits between two commands. For so few keys, another thread
 /// would cost more than it saves.
 pub(super) const INLINE_VISITS_MAX: usize = 1000;
-/// The first byte of an encoded [`TimedQuery::AtLogTime`]. No encoded [`Query`] begins with it, so
-/// releases before 0.1.2 reject the query.
+/// The first byte of an encoded [`TimedQuery::AtLogTime`]. No encoded [`Query`] begins with it.
 const AT_LOG_TIME: u8 = 0x7f;
 
 /// A query, and the clock by which keys expire for it.
@@ -86,7 +85,7 @@ impl Queryable for Store {
     }
 }
 
-/// Returns a command that only advances log time. Every release can apply it.
+/// Returns a command that only advances log time.
 pub(crate) fn advance_log_time() -> Command {
     Step::Query(Query::Exists(Vec::new())).into()
 }

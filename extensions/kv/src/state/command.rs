@@ -32,6 +32,7 @@ impl From<Step> for Command {
 /// A step cannot contain steps. Otherwise a client could nest steps deeply, and overflow the stack
 /// of the member that decodes them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "each variant describes its fields")]
 pub enum Step {
     /// SET, SETNX, GETSET.
     Set(Set),

@@ -19,20 +19,15 @@ const ROUNDED_BITS: u32 = 11;
 /// Converts a position in the keyspace to the SCAN cursor that a client gets.
 ///
 /// Some clients store numbers with 53 bits. They would round a larger cursor, and the scan would
-/// skip keys. The store itself uses 64-bit positions, because other members may run a released
-/// version that does.
+/// skip keys. Commands and responses have 64-bit positions.
 pub(crate) const fn cursor_of(position: u64) -> u64 {
     position >> ROUNDED_BITS
 }
 
-/// Converts a client's SCAN cursor to a position. A cursor of more than 53 bits comes from a
-/// released version, and is a position already.
-pub(crate) const fn position_of(cursor: u64) -> u64 {
-    if cursor >> (64 - ROUNDED_BITS) == 0 {
-        cursor << ROUNDED_BITS
-    } else {
-        cursor
-    }
+/// Converts a client's SCAN cursor to a position. Returns `None` for a cursor of more than 53 bits,
+/// which no SCAN has returned.
+pub(crate) const fn position_of(cursor: u64) -> Option<u64> {
+    cursor.checked_mul(1 << ROUNDED_BITS)
 }
 
 /// Keys and values, ordered by a hash of the key.
@@ -275,6 +270,13 @@ mod tests {
         assert_eq!((page.len(), next >> ROUNDED_BITS), (3, 1));
         let (page, next) = keys.page(next >> ROUNDED_BITS << ROUNDED_BITS, 1, LogTime::ZERO);
         assert_eq!((page.len(), next), (2, 0));
+    }
+
+    #[test]
+    fn cursor_of_more_than_53_bits_has_no_position() {
+        let last = cursor_of(u64::MAX);
+        assert_eq!(position_of(last).map(cursor_of), Some(last));
+        assert_eq!(position_of(last + 1), None);
     }
 
     #[test]

@@ -3,12 +3,12 @@
 //! `benches/snapshot` includes these files by path. So they import each other through `super`, and
 //! import nothing else from this crate.
 
-pub mod command;
+pub(crate) mod command;
 mod expiry;
 pub(crate) mod glob;
 pub(crate) mod integer;
 pub(crate) mod keyspace;
 mod snapshot;
-pub mod store;
+pub(crate) mod store;
 #[cfg(test)]
 mod tests;

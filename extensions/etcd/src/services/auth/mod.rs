@@ -3,12 +3,14 @@
 //! *Log time* is the timestamp of a log entry, which is equal on all members. Tokens expire by log
 //! time, and a *tick* is a command that advances it.
 
-pub(crate) mod hashed_password;
 mod signing_key;
 mod token;
 
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bcrypt::HashParts;
 use bytes::BytesMut;
 use coordination::Done;
 use quorate::ReadLevel;
@@ -35,7 +37,6 @@ use crate::wire::{
     ResponseHeader,
 };
 
-use hashed_password::HashedPassword;
 use token::{Claims, Token};
 
 /// Proposes an account change, and returns a response that has only a header.
@@ -45,6 +46,22 @@ macro_rules! propose_change {
             header: $member.change_accounts($change).await?,
         }))
     };
+}
+
+/// Decodes a client's `hashedPassword`. Rejects anything but a bcrypt hash in base64, because the
+/// user could never log in with it.
+fn decode_hash(hashed_password: &str) -> Result<Hidden<String>, Status> {
+    let hash = STANDARD
+        .decode(hashed_password)
+        .ok()
+        .and_then(|hash| String::from_utf8(hash).ok());
+    hash.filter(|hash| hash.parse::<HashParts>().is_ok())
+        .map(Hidden)
+        .ok_or_else(|| {
+            Status::invalid_argument(
+                "etcdserver: hashedPassword is invalid; give a bcrypt hash in base64",
+            )
+        })
 }
 
 #[async_trait]
@@ -94,17 +111,17 @@ impl Auth for MemberHandle {
         &self,
         request: Request<AuthUserAddRequest>,
     ) -> Result<Response<AuthUserAddResponse>, Status> {
-        let hashed = request.extensions().get().cloned();
         let AuthUserAddRequest {
             name,
             password,
             options,
+            hashed_password,
         } = request.into_inner();
         let has_no_password = options.is_some_and(|options| options.no_password);
         let password = if has_no_password {
             None
         } else {
-            Some(self.hash(password, hashed).await?)
+            Some(self.hash(password, &hashed_password).await?)
         };
         propose_change!(
             AuthUserAddResponse,
@@ -158,9 +175,12 @@ impl Auth for MemberHandle {
         &self,
         request: Request<AuthUserChangePasswordRequest>,
     ) -> Result<Response<AuthUserChangePasswordResponse>, Status> {
-        let hashed = request.extensions().get().cloned();
-        let AuthUserChangePasswordRequest { name, password } = request.into_inner();
-        let password = self.hash(password, hashed).await?;
+        let AuthUserChangePasswordRequest {
+            name,
+            password,
+            hashed_password,
+        } = request.into_inner();
+        let password = self.hash(password, &hashed_password).await?;
         propose_change!(
             AuthUserChangePasswordResponse,
             self,
@@ -331,18 +351,20 @@ impl MemberHandle {
     async fn hash(
         &self,
         password: String,
-        hashed: Option<HashedPassword>,
+        hashed_password: &str,
     ) -> Result<Hidden<String>, Status> {
         let (accounts, _) = self.read_accounts().await?;
         accounts
             .check_root(self.caller())
             .map_err(from_account_refusal)?;
-        match hashed {
-            _ if !password.is_empty() => self.passwords().hash(password).await,
-            Some(hashed) => hashed.decode(),
-            None => Err(Status::invalid_argument(
+        if !password.is_empty() {
+            self.passwords().hash(password).await
+        } else if !hashed_password.is_empty() {
+            decode_hash(hashed_password)
+        } else {
+            Err(Status::invalid_argument(
                 "etcdserver: password is empty; give a password, or add the user with --no-password",
-            )),
+            ))
         }
     }
 

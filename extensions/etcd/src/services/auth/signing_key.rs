@@ -5,8 +5,8 @@
 //! cluster's name. A restored cluster has a new name, so its key has no valid tag and is
 //! *inherited*. An inherited key verifies no token, and the first login replaces it.
 //!
-//! The exception is a cluster with a member that cannot apply [`AccountChange::ReplaceKey`]. It
-//! uses its key until the upgrade is complete.
+//! The exception is a cluster that has not agreed on the version of [`AccountChange::ReplaceKey`].
+//! It uses its key until then.
 
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use crate::grpc::status::{from_store_refusal, too_large};
 use crate::member::{LOCAL, MemberHandle};
 use crate::state::State;
 
-/// Maximum size of a request that members of every version can replicate, in bytes.
+/// Maximum size of a request before the version with raised limits is agreed, in bytes.
 const PORTABLE_BYTES_MAX: usize = 7 << 20;
 
 impl MemberHandle {

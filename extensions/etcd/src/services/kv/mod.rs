@@ -21,10 +21,7 @@ use crate::member::{LOCAL, MemberHandle};
 use crate::services::kv::body::INLINE_KEYS_MAX;
 use crate::services::kv::range_stream::RangeStream;
 use crate::wire::kv_server::Kv;
-use crate::wire::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, RangeRequest,
-    RangeStreamResponse, TxnRequest, TxnResponse,
-};
+use crate::wire::{CompactionRequest, CompactionResponse, RangeRequest, RangeStreamResponse};
 
 pub(crate) use request::key_range;
 pub(crate) use response::to_wire_pair;
@@ -54,19 +51,6 @@ impl Kv for MemberHandle {
             contents,
             request,
         ))))
-    }
-
-    // The server routes these two methods to the module `transaction`. They remain in the generated
-    // trait, because it is a released interface.
-    async fn delete_range(
-        &self,
-        _: Request<DeleteRangeRequest>,
-    ) -> Result<Response<DeleteRangeResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
-
-    async fn txn(&self, _: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        Err(Status::unimplemented(""))
     }
 
     /// Compacts the history. Later writes free it incrementally, so `physical` has no effect.

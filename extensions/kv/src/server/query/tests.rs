@@ -163,7 +163,7 @@ async fn long_reply_is_encoded_ahead_for_both_protocols() {
 }
 
 #[test]
-fn encoding_at_wall_time_equals_released_encoding() {
+fn encoding_at_wall_time_equals_plain_query() {
     let keys = Query::Keys("*".into());
     let encoded = |query: TimedQuery| query.into_bytes().unwrap();
     assert_eq!(
@@ -177,7 +177,7 @@ fn encoding_at_wall_time_equals_released_encoding() {
     );
     assert!(
         Query::decode(encoded(at_log_time)).is_err(),
-        "a released member must reject the query"
+        "the prefix must not begin a plain query"
     );
 }
 

@@ -143,7 +143,7 @@ async fn key_after_a_late_replacement_or_another_login_is_unchanged() {
     assert!(is_root(&member, &token).await);
 }
 
-/// The other members never start, so no version is agreed, as during an upgrade from 0.1.1.
+/// The other members never start, so no version is agreed.
 #[tokio::test]
 async fn inherited_key_before_all_members_can_replace_it_stays_in_use() {
     let original = original();

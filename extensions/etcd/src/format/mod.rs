@@ -1,0 +1,10 @@
+//! The stored formats of this crate, except etcd's database, which the module `snapshot` converts.
+//!
+//! | format | fixture in `tests/released/data` |
+//! |---|---|
+//! | a [snapshot of the state](state_snapshot) without limits, by 0.1.1 | `0896e3d/etcd-raft.tar.xz` |
+//! | a snapshot of the state with limits | `c346846/etcd-raft.tar.xz` |
+//! | a [padded backup](padded_backup), by 0.1.1 | `snapshot.db` in `0896e3d/etcd-multi-paxos.tar.xz` |
+
+pub(crate) mod padded_backup;
+pub(crate) mod state_snapshot;
