@@ -167,15 +167,12 @@ impl CommandRunner {
         }
         if query.visits_range() {
             self.submit(&advance_log_time()).await?;
-            match self
+            let answer = self
                 .client
                 .query(&TimedQuery::AtLogTime(query.clone()))
-                .await
-            {
-                Ok(Some(response)) => return Ok(response),
-                // A release before 0.1.2 evaluates a query at log time only in the log.
-                Ok(None) | Err(Error::Refused { .. }) => {}
-                Err(error) => return Err(self.explained(error)),
+                .await;
+            if let Some(response) = answer.map_err(|error| self.explained(error))? {
+                return Ok(response);
             }
         }
         self.submit(&Step::Query(query).into()).await
