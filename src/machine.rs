@@ -33,7 +33,7 @@
 //!
 //! | snapshot | up to 8 MiB | above 8 MiB |
 //! |---|---|---|
-//! | `snapshot_with_serde!`, or `SerdeSnapshot::checked(state)` with `proofread` | checked like a postcard command, and restored | checked like a postcard command |
+//! | `snapshot_with_serde!`, or `SerdeSnapshot` with `proofread` | checked like a postcard command, and restored | checked like a postcard command |
 //! | `snapshot_with_serde!(json)` | checked for names, types and JSON's limits, and restored | checked for names, types and JSON's limits |
 //! | `snapshot_with_serde!(protobuf)` | decoded | decoded |
 //! | hand-written, with `StateMachine::proofread` | read by `proofread` | not checked |

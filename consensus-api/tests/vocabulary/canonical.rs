@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use proptest::prelude::*;
 use quorate_consensus_api::{SerdeSnapshot, Snapshot};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
-fn digest<T: Serialize + Clone + Send + 'static>(state: &T) -> Vec<u8> {
+fn digest<T: Serialize + DeserializeOwned + Clone + Send + 'static>(state: &T) -> Vec<u8> {
     let mut digest = Vec::new();
     SerdeSnapshot(state.clone())
         .write_canonical(&mut digest)
@@ -33,7 +34,7 @@ fn digest_of_hash_collections_in_any_order_is_equal() {
 
 #[test]
 fn digest_of_the_same_bytes_in_another_order_differs() {
-    let accounts = |alice, bob| digest(&HashMap::from([("alice", alice), ("bob", bob)]));
+    let accounts = |first, second| digest(&HashMap::from([('a', first), ('b', second)]));
     assert_ne!(accounts(7, 5), accounts(5, 7));
     assert_ne!(digest(&vec![1, 2]), digest(&vec![2, 1]));
     let sets = |first, second| digest(&vec![HashSet::from([first]), HashSet::from([second])]);

@@ -86,12 +86,6 @@ pub(crate) struct Schema {
     root: NodeIndex,
 }
 
-/// The schema for a type whose `Deserialize` implementation is not available.
-pub(crate) static UNCHECKED: Schema = Schema {
-    nodes: Vec::new(),
-    root: UNKNOWN,
-};
-
 /// Identifies a schema. A type may request different values from different formats.
 type Key = (TypeId, Format);
 

@@ -41,7 +41,7 @@ fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
     let mut payload = BytesMut::new();
     let mut snapshot = Vec::new();
     let encoded = value.encode(&mut payload);
-    let written = SerdeSnapshot::checked(value.clone()).write_to(&mut snapshot);
+    let written = SerdeSnapshot(value.clone()).write_to(&mut snapshot);
     assert_eq!(
         encoded.is_ok().then(|| payload.to_vec()),
         expected,
@@ -160,20 +160,4 @@ fn plain_types_match_their_schema() {
             bytes::Bytes::new(),
         ));
     }
-}
-
-#[test]
-fn snapshot_without_schema_rejects_omitted_field() {
-    let state = (
-        Delete {
-            force: false,
-            limit: Some(0),
-        },
-        "not a registered type",
-    );
-    let refused = SerdeSnapshot(state).write_to(&mut Vec::new()).unwrap_err();
-    assert!(
-        refused.to_string().contains("`skip_serializing_if`"),
-        "{refused}"
-    );
 }

@@ -1,13 +1,7 @@
 //! Writes a state in the postcard format, and rejects a state that would not be restored unchanged.
-//!
-//! The check needs the state's `Deserialize` implementation, but the released `Snapshot`
-//! implementation of [`SerdeSnapshot`] requires only `Serialize`. So the constructors that do know
-//! `Deserialize` register a [`Reader`] under the state's `TypeId`, and writing looks the reader up.
 
-use std::any::{TypeId, type_name};
-use std::collections::BTreeMap;
+use std::any::type_name;
 use std::io::{self, BufWriter, Read, Write};
-use std::sync::Mutex;
 
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
@@ -15,9 +9,8 @@ use serde::de::DeserializeOwned;
 
 use crate::encoding::round_trip::fingerprint::fingerprint;
 use crate::encoding::round_trip::mismatch::{CheckError, Mismatch, refusal};
-use crate::encoding::round_trip::schema::{Schema, UNCHECKED};
+use crate::encoding::round_trip::schema::Schema;
 use crate::encoding::round_trip::{Format, checker};
-use crate::poison::lock;
 use crate::{Failure, SerdeForm, SerdeSnapshot};
 
 /// A snapshot format of the state `S`, as listed in
@@ -43,7 +36,6 @@ where
     T: From<S> + Into<S> + Serialize + DeserializeOwned + Send + 'static,
 {
     fn snapshot(state: S) -> SerdeForm<S> {
-        register::<T>();
         SerdeForm::of::<T>(state)
     }
 
@@ -52,51 +44,13 @@ where
     }
 }
 
-/// Type-erased access to the `Deserialize` implementation of a state.
-#[derive(Clone, Copy)]
-struct Reader {
-    /// Returns the structure that `Deserialize` requests.
-    schema: fn(Format) -> &'static Schema,
-    /// Decodes a snapshot, and returns the state's fingerprint.
-    read_back: fn(&[u8]) -> Option<u64>,
-}
-
-/// The reader of each state type. The registry is global because `SerdeSnapshot<S>` requires only
-/// `S: Serialize` and cannot gain a field.
-static READERS: Mutex<BTreeMap<TypeId, Reader>> = Mutex::new(BTreeMap::new());
-
-/// Adds the reader of `S` to [`READERS`], so that snapshots of `S` are checked against
-/// `Deserialize`.
-pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
-    let read_back = |mut bytes: &[u8]| {
-        let state = SerdeSnapshot::<S>::read_from(&mut bytes).ok()?;
-        fingerprint(&state, Format::Postcard)
-    };
-    let reader = Reader {
-        schema: Schema::of::<S>,
-        read_back,
-    };
-    lock(&READERS).insert(TypeId::of::<S>(), reader);
-}
-
-impl<S: Serialize + DeserializeOwned + Send + 'static> SerdeSnapshot<S> {
-    /// Creates a snapshot that is checked against the type's `Deserialize` implementation while it
-    /// is written. Prefer this function to `SerdeSnapshot(state)`, which detects only the problems
-    /// that are visible in `Serialize` alone.
-    pub fn checked(state: S) -> Self {
-        register::<S>();
-        Self(state)
-    }
-}
-
 /// Writes `state` with postcard. If the schema check finds a mismatch, also verifies that the state
 /// round-trips.
-pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io::Result<()> {
-    let reader = lock(&READERS).get(&TypeId::of::<S>()).copied();
-    let schema = match reader {
-        Some(reader) => (reader.schema)(Format::Postcard),
-        None => &UNCHECKED,
-    };
+pub(super) fn write<S: Serialize + DeserializeOwned + 'static>(
+    state: S,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let schema = Schema::of::<S>(Format::Postcard);
     let write_state = |out: &mut dyn Write| {
         // The serializer writes single bytes, and a dynamic call for each costs more than encoding.
         let mut out = BufWriter::new(out);
@@ -110,9 +64,6 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     let Some(mismatch) = write_state(out)? else {
         return Ok(());
     };
-    let Some(reader) = reader else {
-        return Ok(()); // nothing can decode the state here
-    };
     // A mismatch may be harmless, so decoding decides. `out` cannot be read back, so the state is
     // written a second time, into memory. States without a mismatch never need that buffer.
     let mut bytes = Vec::new();
@@ -120,7 +71,8 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     let original = fingerprint(&state, Format::Postcard);
     // Drop the original first, so that only a single copy is in memory.
     drop(state);
-    if (reader.read_back)(&bytes) != original {
+    let restored = SerdeSnapshot::<S>::read_from(&mut &bytes[..]).ok();
+    if restored.and_then(|state| fingerprint(&state, Format::Postcard)) != original {
         return Err(io::Error::other(refusal(type_name::<S>(), &mismatch)));
     }
     Ok(())

@@ -19,12 +19,12 @@ pub(crate) use self::checked::write_checked;
 pub use self::old_state::{OldState, WithoutDefault};
 use crate::{Failure, Snapshot};
 
-/// A snapshot that holds a clone of a serde state machine, and writes it with postcard. See
-/// [`snapshot_with_serde!`](crate::snapshot_with_serde).
+/// A snapshot that holds a clone of a serde state machine, and writes it with postcard. A state
+/// that would not be restored unchanged is refused. See [`snapshot_with_serde!`](crate::snapshot_with_serde).
 #[derive(Clone, Debug)]
 pub struct SerdeSnapshot<S>(pub S);
 
-impl<S: Serialize + Send + 'static> Snapshot for SerdeSnapshot<S> {
+impl<S: Serialize + DeserializeOwned + Send + 'static> Snapshot for SerdeSnapshot<S> {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         checked::write(self.0, out)
     }
@@ -52,7 +52,7 @@ pub struct SerdeForm<S> {
 
 impl<S: Send + 'static> SerdeForm<S> {
     /// Creates a snapshot that converts `state` to `T` and writes the `T`.
-    pub fn of<T: From<S> + Serialize + Send + 'static>(state: S) -> Self {
+    pub fn of<T: From<S> + Serialize + DeserializeOwned + Send + 'static>(state: S) -> Self {
         Self::with_writer::<T>(state, |state, out| {
             SerdeSnapshot(T::from(state)).write_to(out)
         })
@@ -386,7 +386,7 @@ macro_rules! snapshot_with_serde {
         type Snapshot = $crate::SerdeSnapshot<Self>;
 
         fn snapshot(&self) -> Self::Snapshot {
-            $crate::SerdeSnapshot::checked(::core::clone::Clone::clone(self))
+            $crate::SerdeSnapshot(::core::clone::Clone::clone(self))
         }
 
         fn restore(&mut self, from: &mut dyn ::std::io::Read) -> ::core::result::Result<(), $crate::Failure> {

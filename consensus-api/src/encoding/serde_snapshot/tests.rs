@@ -55,7 +55,7 @@ fn state(borrowing: u32) -> State {
     }
 }
 
-fn written<S: Serialize + Send + 'static>(state: S) -> Vec<u8> {
+fn written<S: Serialize + DeserializeOwned + Send + 'static>(state: S) -> Vec<u8> {
     let mut bytes = Vec::new();
     SerdeSnapshot(state).write_to(&mut bytes).unwrap();
     bytes
@@ -120,7 +120,9 @@ fn write_io_error_is_reported() {
             Ok(())
         }
     }
-    let error = SerdeSnapshot("word").write_to(&mut Full).unwrap_err();
+    let error = SerdeSnapshot("word".to_owned())
+        .write_to(&mut Full)
+        .unwrap_err();
     assert_eq!(error.to_string(), "the disk is full");
 }
 
@@ -159,6 +161,8 @@ fn read_of_large_state_is_streamed() {
             .map(|_| PositionProbe("x".repeat(1000)))
             .collect::<Vec<_>>(),
     );
+    // Writing has called `deserialize` to learn the schema.
+    READ_BEFORE_THE_FIRST.set(None);
     let read = SerdeSnapshot::<Vec<PositionProbe>>::read_from(&mut Counted(&bytes[..])).unwrap();
     assert_eq!((read.len(), READ.get()), (1000, bytes.len()));
     let before = READ_BEFORE_THE_FIRST.get().unwrap();
