@@ -1,5 +1,5 @@
-//! The file that `etcdctl snapshot save` got from 0.1.1: a backup of quorate, padded to a multiple
-//! of 512 bytes.
+//! The file that `etcdctl snapshot save` got from builds before 0.1.1: a backup of quorate, padded
+//! to a multiple of 512 bytes.
 //!
 //! ```text
 //! a backup   zeros   length of the zeros and this field: u16, little-endian   SHA-256 of the preceding
