@@ -2,13 +2,14 @@
 
 use std::future::poll_fn;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::{Command, Output};
 use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Explain, Explanation};
 use consensus_api::{
-    ClusterName, Commands, EngineName, Entry, EntryKind, Generation, GroupId, GroupStorage,
+    Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, GroupId, GroupStorage,
     Identity, Incarnation, Index, LogStorage, LogTime, Membership, NodeId, Op, ProposalId,
     SnapshotMark, StorageError, StoreId, WriteSeq,
 };
@@ -49,7 +50,7 @@ fn open_shared(directory: &Path) -> SharedFileLog {
 
 fn entry(index: u64) -> Entry {
     let mut body = BytesMut::new();
-    Commands::push(&mut body, &[index as u8; 400]).unwrap();
+    Commands::push(&mut body, &[index as u8; 40]).unwrap();
     let proposal = ProposalId {
         node: NodeId(1),
         incarnation: Incarnation(1),
@@ -71,6 +72,15 @@ fn write(log: &mut impl LogStorage, seq: u64, ops: impl IntoIterator<Item = Op>)
     log.submit(WriteSeq(seq), ops.into_iter().collect())
         .unwrap();
     while block_on(poll_fn(|cx| log.poll_durable(cx))).unwrap() < WriteSeq(seq) {}
+}
+
+/// Waits for `work` on a shared log, which makes progress only while its host polls it.
+fn on_host<T>(logs: &mut SharedFileLog, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    block_on(poll_fn(|cx| {
+        logs.poll_work(cx, &mut Vec::new()).unwrap();
+        work.as_mut().poll(cx)
+    }))
 }
 
 /// Writes a snapshot of the entry `index`, and returns the operation that records it in the log.
@@ -441,14 +451,17 @@ fn shared_log_is_verified_whole_and_shown_per_group() {
     for (group, indices) in [(0, 1..=1), (7, 11..=13), (8, 21..=22), (9, 31..=31)] {
         let mut log = logs.log(GroupId(group)).unwrap();
         let recovered = log.attach(&identity()).unwrap();
-        write(&mut log, 1, indices.map(entry).map(Op::Put));
+        let mut batch: Batch = indices.map(entry).map(Op::Put).collect();
         if group == 8 {
-            let mark = take_snapshot(&log, 20);
-            write(&mut log, 2, [vote(), mark]);
+            batch.push(vote());
+            batch.push(take_snapshot(&log, 20));
             store = recovered.store;
         }
+        log.submit(WriteSeq(1), batch).unwrap();
+        on_host(&mut logs, poll_fn(|cx| log.poll_durable(cx))).unwrap();
     }
-    block_on(logs.remove(GroupId(9))).unwrap();
+    let removal = logs.remove(GroupId(9));
+    on_host(&mut logs, removal).unwrap();
     drop(logs);
     // The second iteration checks the log after a start has merged all batches into one batch.
     for _ in 0..2 {
