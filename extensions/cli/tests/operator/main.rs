@@ -37,6 +37,7 @@ use tempfile::NamedTempFile;
 use tests::process::RERUN;
 use tests::sum::Sum;
 use tests::wait::eventually;
+use tokio::net::TcpListener;
 use tokio::process::Command;
 
 const SECRET: &str = "a secret of operators";
@@ -74,9 +75,9 @@ async fn cluster_from(
         let node = builder.config(config(id)).start().unwrap();
         let access =
             ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-        let listener =
-            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
-        nodes.push((node, listener.await.unwrap()));
+        let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = ClientListenerConfig::default().serve(port, node.clone(), access);
+        nodes.push((node, listener.unwrap()));
     }
     nodes[0].0.propose(1).await.unwrap();
     nodes
@@ -248,10 +249,9 @@ async fn tls_connection_needs_authority_and_matching_name() {
     let access = ClientAccess::default()
         .tls(tls)
         .secret(Permission::Administer, Secret::new(SECRET).unwrap());
-    let listener = ClientListenerConfig::default();
-    let listener = listener
-        .open_with_access("127.0.0.1:0", nodes[0].0.clone(), access)
-        .await
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = ClientListenerConfig::default()
+        .serve(port, nodes[0].0.clone(), access)
         .unwrap();
     let address = listener.local_addr().to_string();
 
