@@ -1,60 +1,30 @@
-"""Builds the released programs and the project's own programs from this checkout, and programs of a release from the git history."""
+"""Builds the programs of this checkout, and programs of the last release from the git history."""
 
+import contextlib
 import json
 import os
 import re
 import shutil
 import subprocess
+import tempfile
 import tomllib
 from pathlib import Path
 
 from common import HERE
 
-# The features of `quorate-kv` in every release.
 FEATURES = ["raft", "multi-paxos", "paxos", "tcp", "tls", "file", "client", "metrics"]
-# The features that the programs enable, in the versions that have them.
-LIBRARY_FEATURES = {"quorate": [*FEATURES, "json", "protobuf"], "quorate-status-page": ["partitions"]}
-# What the programs need beside the project, as of the release.
-OTHERS = {
-    "async-trait": ("0.1", []),
-    "bytes": ("1.11", ["serde"]),
-    "crc32c": ("0.6", []),
-    "hmac": ("0.13", []),
-    "metrics-util": ("0.20", ["debugging"]),
-    "prost": ("0.14", []),
-    "redb": ("5", []),
-    "serde": ("1", ["derive"]),
-    "serde_json": ("1", []),
-    "sha2": ("0.11", []),
-    "tempfile": ("3", []),
-    "tokio": ("1.44", ["full"]),
-}
-# The programs that the project ships: the package of each, and its features.
+# The programs of the workspace that the checks run: the package of each, and its features.
 SHIPPED = {
     "quorate-kv": ("quorate-kv", FEATURES),
     "quorate": ("quorate-cli", []),
     "quorate-etcd": ("quorate-etcd", []),
-    "quorate-log": ("quorate-storage-file", ["tool"]),
+    "bank": ("bank", []),
+    "disk-partitions": ("disk-partitions", []),
+    "replicated-sqlite": ("replicated-sqlite", []),
+    "released": ("released", []),
 }
-# The source files of the programs that are written as a user would write them, by name.
-SOURCES = {source.stem: source for directory in ("programs", "services") for source in sorted((HERE / directory).glob("*.rs"))}
 # `cargo xtask` builds the whole workspace first, and names the directory of its programs.
 PREBUILT = os.environ.get("QUORATE_PROGRAMS")
-
-# Follows the text of a program, whose `main` is private to its module.
-ENTRY = """
-pub fn released_main() -> std::process::ExitCode {
-    std::process::Termination::report(main())
-}
-"""
-DISPATCH = """{modules}
-fn main() -> std::process::ExitCode {{
-    let link = std::env::args().next().unwrap_or_default();
-    match link.rsplit('/').next().unwrap_or_default() {{
-{arms}        other => panic!("no program is named {{other}}"),
-    }}
-}}
-"""
 
 
 def toml(value):
@@ -95,15 +65,12 @@ def dependency_of(listed):
             "default-features": listed["uses_default_features"]}
 
 
-def manifest_of_user(name, main, text, packages):
-    """The manifest of a program with the source code `text`. It depends on those of the project's `packages` that the text names."""
-    dependencies = {}
+def manifest_of_user(name, main, packages):
+    """The manifest of a program with the source file `main`. It depends on tokio, and on those of the `packages` that the file names."""
+    dependencies = {"tokio": {"version": "1", "features": ["full"]}}
     for package in packages:
-        if package["name"].startswith("quorate") and re.search(rf"\b{package['name'].replace('-', '_')}\b", text):
-            features = [feature for feature in LIBRARY_FEATURES.get(package["name"], []) if feature in package["features"]]
-            dependencies[package["name"]] = {"path": directory_of(package), "features": features}
-    for other, (version, features) in OTHERS.items():
-        dependencies[other] = {"version": version, "features": features, "default-features": other != "metrics-util"}
+        if package["name"].startswith("quorate") and re.search(rf"\b{package['name'].replace('-', '_')}\b", main.read_text()):
+            dependencies[package["name"]] = {"path": directory_of(package), "features": FEATURES if package["name"] == "quorate" else []}
     return {"package": {"name": name, "edition": "2024"}, "dependencies": dependencies, "bin": [{"name": name, "path": main}]}
 
 
@@ -148,8 +115,9 @@ class Build:
             raise SystemExit("run this from the project's root")
         self.target = Path(metadata["target_directory"])
         self.directory = self.target / "released"
-        # The number of uses of each deprecated item, and the third-party crates that the build of the workspace did not provide.
-        self.deprecated, self.rebuilt = {}, set()
+        self.links = tempfile.TemporaryDirectory(prefix="released-")
+        # The third-party crates that the build of the workspace did not provide.
+        self.rebuilt = set()
 
     def shipped(self, program, commit=None):
         """The path of a program of `SHIPPED` in this checkout, or of any program that `build_release` has built."""
@@ -158,8 +126,11 @@ class Build:
         return Path(PREBUILT or self.target / "debug").absolute() / program
 
     def program(self, name):
-        """The path of a program that `build_programs` has built."""
-        return self.directory / "bin" / name
+        """The path of a program of `programs/`: a link with its name to the executable `released`."""
+        link = Path(self.links.name) / name
+        with contextlib.suppress(FileExistsError):
+            link.symlink_to(self.shipped("released"))
+        return link
 
     def has(self, commit):
         return subprocess.run(["git", "cat-file", "-e", commit], capture_output=True, cwd=self.root).returncode == 0
@@ -169,32 +140,15 @@ class Build:
             features = [f"{package}/{feature}" for package, features in SHIPPED.values() for feature in features]
             self.cargo(*(f"--package={package}" for package, _ in SHIPPED.values()), "--features", ",".join(features))
 
-    def build_programs(self, names):
-        """Builds programs of `SOURCES` with this checkout. They are the modules of one executable, so that the generic code which they
-        share is compiled and linked once. A link with a program's name starts that program."""
-        names, directory = sorted(names), self.directory / "checkout" / "released"
-        for name in names:
-            write_if_changed(directory / f"{name}.rs", SOURCES[name].read_text() + ENTRY)
-        modules = "".join(f"mod {name};\n" for name in names)
-        arms = "".join(f'        "{name}" => {name}::released_main(),\n' for name in names)
-        write_if_changed(directory / "main.rs", DISPATCH.format(modules=modules, arms=arms))
-        # The dependencies are those of all programs, so that another selection does not compile the library again.
-        text = "".join(source.read_text() for source in SOURCES.values())
-        self.workspace("checkout", [manifest_of_user("released", "main.rs", text, self.packages.values())])
-        for link in map(self.program, names):
-            link.parent.mkdir(exist_ok=True)
-            link.unlink(missing_ok=True)
-            link.symlink_to(self.target / "debug" / "released")
-
     def build_release(self, commit, programs):
-        """Builds programs of `SHIPPED` and of `SOURCES` with the source code of a commit. They share one build of its library."""
+        """Builds programs of `SHIPPED` and of `programs/` with the source code of a commit. They share one build of its library."""
         packages, manifests = metadata_of(self.source_of(commit))["packages"], []
         for program in programs:
             name = f"{program}-{commit}"
             if program in SHIPPED:
                 manifests.append(manifest_of_shipped(name, program, packages))
             else:
-                manifests.append(manifest_of_user(name, SOURCES[program], SOURCES[program].read_text(), packages))
+                manifests.append(manifest_of_user(name, HERE / "programs" / f"{program}.rs", packages))
         self.workspace(commit, manifests)
 
     def source_of(self, commit):
@@ -228,13 +182,7 @@ class Build:
         for said in (json.loads(line) for line in built.stdout.splitlines() if line.startswith("{")):
             if said["reason"] == "compiler-artifact" and not said["fresh"] and said["package_id"].startswith("registry+"):
                 self.rebuilt.add(said["package_id"].rpartition("#")[2])
-            if said["reason"] != "compiler-message":
-                continue
-            message = said["message"]
-            if message["level"] == "error":
-                errors.append(message["rendered"])
-            elif (message["code"] or {}).get("code") == "deprecated" and said["target"]["name"] == "released":
-                what = message["message"].split("`")[1]
-                self.deprecated[what] = self.deprecated.get(what, 0) + 1
+            if said["reason"] == "compiler-message" and said["message"]["level"] == "error":
+                errors.append(said["message"]["rendered"])
         if built.returncode != 0:
             raise RuntimeError("".join(errors) + built.stderr)

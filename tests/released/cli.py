@@ -39,7 +39,6 @@ EXPORTED = {"index": int, "body": str, "round": int, "node": int, "proposed_by":
 DONE = {"done": str}
 FAILED = {"error": str, "may_have_happened": False}
 
-# The JSON that 0.1.2 has added.
 MEMBER_HEALTH = {
     "responds": True, "version": str, "machine_version": int, "uptime_seconds": int, "data_bytes": int, "free_bytes": int, "zone": str,
 }
@@ -130,16 +129,17 @@ def operating(quorate, operated, directory):
 
 
 @contextlib.contextmanager
-def operating_kv(quorate, kv, directory, *flags, ids=(1, 2, 3)):
-    """Operates members of kv, each in a zone of its own. Yields the operator and the cluster, once the members serve."""
+def operating_kv(quorate, kv, directory, *flags, down=(), **options):
+    """Operates members of kv, each in a zone of its own. Yields the operator and the cluster, once the initial members serve.
+    `options` are those of `Cluster`, and the members of `down` are not started."""
     (directory / "secret").write_text(SECRET)
     with Processes() as processes:
-        cluster = Cluster(processes, kv, directory, ["--client-admin-secret-file", directory / "secret", *flags], ids)
-        for id in ids:
+        cluster = Cluster(processes, kv, directory, ["--client-admin-secret-file", directory / "secret", *flags], **options)
+        for id in (id for id in cluster.client if id not in down):
             cluster.start(id, ["--zone", f"zone-{id}"])
-        for id in ids:
+        for id in (id for id in cluster.members if id not in cluster.joins):
             cluster.connect(id).patiently("DBSIZE")
-        yield Operator(quorate, {"endpoints": [f"127.0.0.1:{port}" for port in cluster.sessions.values()]}, directory), cluster
+        yield Operator(quorate, {"endpoints": [f"127.0.0.1:{cluster.sessions[id]}" for id in cluster.members]}, directory), cluster
 
 
 def page(address, path, password=None):
@@ -370,35 +370,46 @@ def restore_and_recover(quorate, kv):
         expect_saved(quorate, kv, directory / "recovered", "--cluster", "recovered")
 
 
-def repairs(quorate, log_tool, kv):
-    """The repairs of `quorate log`, and the same repairs of `quorate-log`."""
+def repairs(quorate, kv):
+    """The repairs of `quorate log`."""
+
+    def repair(is_changed, *words):
+        match(f"{words[0]}: $", {"changed": is_changed, "text": str}, json.loads(operator.text("log", *words, "--json")))
+
+    def damaged_copy(name):
+        copy = directory / name
+        subprocess.run(["cp", "-R", "--sparse=always", directory / "node-1", copy], check=True)
+        operator.text("log", "verify", copy, code=1)
+        repair(True, "accept-moved", copy)
+        repair(False, "accept-moved", copy)
+        repair(False, "quarantine", copy)
+        with open(min(copy.glob("*.wal")), "r+b") as segment:
+            segment.seek(segment.read(1 << 20).index(b"saved"))
+            segment.write(b"SAVED")
+        operator.text("log", "verify", copy, code=1)
+        return copy
+
     with tempfile.TemporaryDirectory(prefix="released-") as directory:
         directory = Path(directory)
         operator = save(quorate, kv, directory)
         store = operator.json(VERIFIED, "log", "verify", directory / "node-1")["store"]
-        for tool, prefix in ((operator, ["log"]), (Operator(log_tool, operator.ports, directory), [])):
-            def repair(is_changed, *words):
-                match(f"{words[0]}: $", {"changed": is_changed, "text": str}, json.loads(tool.text(*prefix, *words, "--json")))
+        quarantined = damaged_copy("quarantined")
+        repair(True, "quarantine", quarantined)
+        expect("whether files are set aside", True, any(quarantined.glob("*.aside")))
+        truncated = damaged_copy("truncated")
+        repair(True, "truncate", truncated, "--accept-loss-of", store)
+        operator.json(VERIFIED, "log", "verify", truncated)
 
-            def damaged_copy(name):
-                copy = directory / f"{name}-{len(prefix)}"
-                subprocess.run(["cp", "-R", "--sparse=always", directory / "node-1", copy], check=True)
-                tool.text(*prefix, "verify", copy, code=1)
-                repair(True, "accept-moved", copy)
-                repair(False, "accept-moved", copy)
-                repair(False, "quarantine", copy)
-                with open(min(copy.glob("*.wal")), "r+b") as segment:
-                    segment.seek(segment.read(1 << 20).index(b"saved"))
-                    segment.write(b"SAVED")
-                tool.text(*prefix, "verify", copy, code=1)
-                return copy
 
-            quarantined = damaged_copy("quarantined")
-            repair(True, "quarantine", quarantined)
-            expect("whether files are set aside", True, any(quarantined.glob("*.aside")))
-            truncated = damaged_copy("truncated")
-            repair(True, "truncate", truncated, "--accept-loss-of", store)
-            operator.json(VERIFIED, "log", "verify", truncated)
+def replace_group(quorate, directory):
+    """Bootstraps group 1 of the stopped hosts 1 to 3 anew, from a copy of host 1."""
+    operator = Operator(quorate, {"endpoints": []}, directory)
+    with tempfile.TemporaryDirectory() as copy:
+        subprocess.run(["cp", "-a", f"{directory}/1/.", copy], check=True)
+        store = operator.json({}, "--group", 1, "recover", copy, variables={})["store"]
+        for id in (1, 2, 3):
+            operator.text("--group", 1, "recover", copy, "--replace-in-host", directory / str(id), "--initial-members", "1,2,3",
+                          "--accept-loss-of", store, "--yes", variables={})
 
 
 def partition_table(operator):

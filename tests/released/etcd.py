@@ -13,11 +13,13 @@ from base64 import b64encode
 from pathlib import Path
 from urllib.request import Request, urlopen
 
-from common import CERTIFICATES, ENGINES, PATIENCE, Processes, expect, free_ports, reserved, wait_for
+from common import CERTIFICATES, ENGINES, PATIENCE, Processes, as_originals, expect, free_ports, output_of, reserved, wait_for
 from etcd_client import call, stream
 
 ALL_KEYS = {1: b"\0", 2: b"\0"}
 LEASE, LEASE_SECONDS = 77, 3_000_000_000
+# The ID -5, which only version 1 of the coordination store grants.
+NEGATIVE_LEASE = (1 << 64) - 5
 # Flags of etcd that are accepted, and have no effect.
 IGNORED = """
     snapshot-count max-snapshots max-wals quota-backend-bytes backend-batch-interval backend-batch-limit backend-bbolt-freelist-type
@@ -47,8 +49,8 @@ ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.sta
 class Members:
     """The members n1, n2, ... of one cluster, with these addresses for each other."""
 
-    def __init__(self, processes, program, directory, engine, addresses):
-        self.processes, self.program, self.directory, self.engine = processes, program, directory, engine
+    def __init__(self, processes, program, directory, engine, addresses, more=()):
+        self.processes, self.program, self.directory, self.engine, self.more = processes, program, directory, engine, more
         self.peers = {f"n{number}": f"http://{address}" for number, address in enumerate(addresses, 1)}
         self.ports, self.running = free_ports(len(addresses)), []
 
@@ -59,13 +61,12 @@ class Members:
                    "--listen-client-urls", f"http://127.0.0.1:{port}", "--listen-peer-urls", url, "--initial-cluster", cluster,
                    "--initial-cluster-token", self.directory.name]
 
-    def restore(self, snapshot):
+    def restore(self, source, *more):
         for flags in self.flags():
-            ran = subprocess.run([self.program, "restore", snapshot, *flags], capture_output=True, text=True, env=ENVIRONMENT, timeout=PATIENCE)
-            expect(f"the exit code of restore, which printed {ran.stderr!r},", 0, ran.returncode)
+            output_of(self.program, "restore", source, *flags, *more, env=ENVIRONMENT)
 
     def __enter__(self):
-        self.running = [self.processes.start(self.program, *flags, env=ENVIRONMENT) for flags in self.flags()]
+        self.running = [self.processes.start(self.program, *flags, *self.more, env=ENVIRONMENT) for flags in self.flags()]
         for process, port in zip(self.running, self.ports):
             wait_until_healthy(self.processes, process, lambda port=port: get(port, "/health"))
         return self
@@ -202,6 +203,7 @@ def write_directory(program, directory, engine):
             if engine == "raft":
                 write_until_snapshot(port, directory / "cluster")
             fill(port, "log", log_in(port, "root"))
+            wait_for("version 1 of the store", lambda: call(port, "Lease/LeaseGrant", {1: LEASE_SECONDS, 2: NEGATIVE_LEASE}, log_in(port, "root")))
             expected = {"identity": identity_of(port), "state": state_of(port), **expected}
         # Spare segments hold no entries, and take longer to unpack than the log.
         for spare in directory.glob("cluster/*/log/*.new"):
@@ -210,9 +212,7 @@ def write_directory(program, directory, engine):
 
 
 def open_directory(program, directory, expected):
-    # PLACE would show that the directories are copies, and no flag accepts a copy. A log without this file is accepted.
-    for place in directory.glob("cluster/*/log/PLACE"):
-        place.unlink()
+    as_originals(directory)
     with reserved(expected["addresses"]), Processes() as processes:
         with Members(processes, program, directory / "cluster", expected["engine"], expected["addresses"]) as members:
             for port in members.ports:
@@ -225,6 +225,47 @@ def open_directory(program, directory, expected):
             restored.restore(directory / "snapshot.db")
             with restored:
                 expect("the restored state", expected["snapshot"], state_of(restored.ports[0]))
+
+
+def keys_of(port):
+    return [pair.text(1) for pair in call(port, "KV/Range", ALL_KEYS).messages(2)]
+
+
+def write_archive(program, quorate, directory):
+    """An archive that ends with a mistaken delete, and a member that was restored to the position before it and has not started yet."""
+    addresses, archive = ["127.61.5.1:17000"], directory / "archive"
+    with tempfile.TemporaryDirectory() as scratch, reserved(addresses), Processes() as processes:
+        endpoint, secret = f"127.0.0.1:{free_ports(1)[0]}", Path(scratch) / "secret"
+        secret.write_text("known to the operators of this check\n")
+        operator_port = ["--listen-operator-address", endpoint, "--operator-secret-file", secret]
+        with Members(processes, program, Path(scratch), "raft", addresses, operator_port) as source:
+            archiver = processes.start(quorate, "--endpoint", endpoint, "--secret-file", secret, "archive", archive)
+            wait_for("a base", lambda: expect("whether it exists", True, any(archive.glob("*.base"))))
+            for method, key in (("Put", "kept"), ("Put", "deleted"), ("DeleteRange", "deleted")):
+                call(source.ports[0], f"KV/{method}", {1: key})
+            position = wait_for("the delete", lambda: position_of_delete(program, archive))
+            processes.stop(archiver)
+        Members(processes, program, directory / "cluster", "raft", addresses).restore(archive, "--until", position)
+    return {"etcd_archive": {"addresses": addresses, "position": position}}
+
+
+def position_of_delete(program, archive):
+    positions = [line.split()[0] for line in output_of(program, "replay", archive, env=ENVIRONMENT).splitlines() if "Delete" in line]
+    expect("the number of deletes", 1, len(positions))
+    return positions[0]
+
+
+def open_archive(program, directory, expected):
+    as_originals(directory)
+    expect("the position of the delete", expected["position"], position_of_delete(program, directory / "archive"))
+    with reserved(expected["addresses"]), Processes() as processes:
+        with Members(processes, program, directory / "cluster", "raft", expected["addresses"]) as members:
+            expect("the keys that the release has restored", ["deleted", "kept"], keys_of(members.ports[0]))
+        for name, until, keys in (("before", ["--until", expected["position"]], ["deleted", "kept"]), ("after", [], ["kept"])):
+            restored = alone(processes, program, directory / name, "raft")
+            restored.restore(directory / "archive", *until)
+            with restored:
+                expect(f"the keys {name} the delete", keys, keys_of(restored.ports[0]))
 
 
 def flags(program):
@@ -240,7 +281,7 @@ def flags(program):
             "--initial-advertise-peer-urls", peer_url, "--initial-cluster", f"n1={peer_url}", "--initial-cluster-state", "new",
             "--initial-cluster-token", "released", "--peer-secret-file", secret, "--heartbeat-interval", 50, "--election-timeout", 500,
             "--auto-compaction-mode", "revision", "--auto-compaction-retention", 1000, "--client-cert-auth", "--auth-token-ttl", 600,
-            "--bcrypt-cost", 4, "--busy-poll=false", "--log-level", "warn",
+            "--bcrypt-cost", 4, "--log-level", "warn",
             *(f"--{side}{flag}={CERTIFICATES / file}" for side in ("", "peer-") for flag, file in files.items()),
             *(word for flag in IGNORED for word in (f"--{flag}", 1)), *(f"--{flag}" for flag in IGNORED_SWITCHES),
             *(f"--{flag}=false" for flag in OFF),
@@ -286,7 +327,7 @@ def gateway_and_limits(port):
 
 
 def configuration_file(program):
-    """Starts a member with the flags that 0.1.2 has added or has given an effect, from a file."""
+    """Starts a member with further flags, from a file."""
     with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes, \
             socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         directory, (grpc, plain, encrypted, peer, other_peer) = Path(directory), free_ports(5)

@@ -66,23 +66,23 @@ class Cluster:
         self.start(id, program)
         expect(f"the IDs at member {id} after its restart", before, self.identity(id))
 
-    def add(self, at, id, program, *flags):
+    def add(self, at, id, program):
         """Adds and starts a member, and waits until it votes. Returns its ID."""
         added = self.call(at, "Cluster/MemberAdd", {1: self.url(id)}).messages(2)[0].number(1)
-        self.start(id, program, *flags)
+        self.start(id, program)
         expect(f"the IDs at member {id}", (self.identity(at)[0], added), self.identity(id))
         wait_for(f"the promotion of member {id}", lambda: expect(
             "the learners", 0, sum(member.number(5) for member in self.call(at, "Cluster/MemberList", {1: 1}).messages(2))))
         return added
 
-    def remove(self, at, id, exits):
+    def remove(self, at, id):
         self.call(at, "Cluster/MemberRemove", {1: self.identity(id)[1]})
         member = self.running.pop(id)
-        expect(f"the exit code of the removed member {id}", 0, member.wait(PATIENCE) if exits else self.processes.stop(member))
+        expect(f"the exit code of the removed member {id}", 0, member.wait(PATIENCE))
         shutil.rmtree(self.directory / f"n{id}")
 
 
-def rolling(old, new, engine, bootstrap, is_0_1_1):
+def rolling(old, new, engine, bootstrap):
     with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
         cluster, token = Cluster(processes, Path(directory), engine), "--initial-cluster-token=upgraded"
         for id in MEMBERS:
@@ -94,7 +94,7 @@ def rolling(old, new, engine, bootstrap, is_0_1_1):
         for writer in writers:
             writer.start()
         try:
-            upgrade(cluster, old, new, token, writers, is_0_1_1)
+            upgrade(cluster, old, new, writers)
         finally:
             for writer in writers:
                 writer.stopped.set()
@@ -107,34 +107,20 @@ def rolling(old, new, engine, bootstrap, is_0_1_1):
         call(cluster.client[3], "KV/Put", {1: "before/later"}, log_in(cluster.client[2], "before"))
 
 
-def upgrade(cluster, old, new, token, writers, is_0_1_1):
-    """A member of 0.1.1 cannot report the token, derives the IDs of added members, and keeps running after its removal."""
-
+def upgrade(cluster, old, new, writers):
     def writes_continue():
         for writer, before in [(writer, writer.acknowledged) for writer in writers]:
             wait_for(f"a write of {writer.key}", lambda: expect("progress", True, writer.acknowledged > before))
 
-    # Leaderless Paxos changes its members only once all of them are upgraded.
-    changes_early = cluster.engine != "paxos"
-    token_if_needed = [token] if is_0_1_1 else []
-    if changes_early:
-        cluster.add(2, 4, new, *token_if_needed)
-        cluster.remove(2, 4, exits=True)
+    cluster.add(2, 4, new)
+    cluster.remove(2, 4)
     for id, program, how in [(1, new, signal.SIGTERM), (2, new, signal.SIGKILL), (2, old, signal.SIGKILL), (2, new, signal.SIGTERM)]:
         writes_continue()
         cluster.restart(id, program, how)
-    if changes_early:
-        first_id = cluster.add(1, 4, old, *token_if_needed)
-        cluster.remove(1, 4, exits=not is_0_1_1)
-        expect("whether a member that is added beside a released member has its old ID", is_0_1_1, cluster.add(3, 4, new) == first_id)
-        cluster.remove(3, 4, exits=True)
+    first_id = cluster.add(1, 4, old)
+    cluster.remove(1, 4)
     cluster.restart(3, new)
     writes_continue()
-    # A cluster of 0.1.1 gets an internal ID once all members are upgraded. A restart must not change the ID that clients see.
-    cluster.restart(1, new)
-    if not changes_early:
-        first_id = cluster.add(2, 4, new)
-        cluster.remove(2, 4, exits=True)
     expect("whether a replaced member has its old ID", False, cluster.add(3, 4, new) == first_id)
     writes_continue()
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -9,7 +10,7 @@ from pathlib import Path
 from urllib.error import HTTPError
 
 import cli
-from common import CERTIFICATES, PATIENCE, Cluster, Processes, Redis, expect, free_ports, wait_for
+from common import CERTIFICATES, PATIENCE, Cluster, Processes, Redis, expect, free_ports, output_of, reserved, wait_for
 
 
 def same(words, expected, found):
@@ -25,17 +26,17 @@ def same(words, expected, found):
 def open_directory(kv, folder, engine, answers):
     """A cluster of the released kv goes on in another place, at other addresses, with every answer that it gave."""
     with Processes() as processes:
-        cluster = Cluster(processes, kv, folder, ["--moved"])
+        cluster = Cluster(processes, kv, folder, ["--accept-moved-data"])
         for id in cluster.client:
             cluster.start(id)
         connections = [cluster.connect(id) for id in cluster.client]
         status, members = cluster.admin(1, "status"), cluster.admin(1, "members")
         if f"({engine})" not in status:
             raise RuntimeError(f"its engine was {engine}, and is now: {status}")
-        for id, port in cluster.peer.items():
+        for id, address in cluster.peer.items():
             # Of founders `--peer` tells; where a member is that was added stands in the log.
             if re.search(rf"node {id}: .*, at ", members):
-                cluster.admin(id % 3 + 1, "address", id, f"127.0.0.1:{port}")
+                cluster.admin(id % 3 + 1, "address", id, address)
         for connection in connections:
             for words, expected in answers:
                 same(words, expected, connection.patiently(*words))
@@ -55,37 +56,89 @@ def open_zones(kv, quorate, folder, expected):
         same(["SET", "later", "1"], "OK", connection.patiently("SET", "later", "1"))
 
 
-def start_local(processes, kv, folder, *flags):
-    """`kv` without a subcommand, as the README starts it. Returns the process and its first port."""
-    port = free_ports(3)[0]
-    return processes.start(kv, "--data", folder, "--port", port, *flags), port
-
-
-def open_local(kv, folder, answers):
+def write_local(kv, directory, *flags):
+    """The directory of the README's first command. The flags select Raft in a build that has further engines."""
     with Processes() as processes:
-        process, port = start_local(processes, kv, folder, "--accept-moved-data")
-        for connection in (Redis(port + offset) for offset in range(3)):
-            for words, expected in answers:
-                same(words, expected, connection.patiently(*words))
-        same(["INCR", "visits"], 4, connection.patiently("INCR", "visits"))
-        same(["kv ended well"], 0, processes.stop(process))
+        port = free_ports(3)[0]
+        process = processes.start(kv, "--data", directory, "--port", port, *flags)
+        connection = Redis(port)
+        connection.patiently("SET", "greeting", "hello")
+        for _ in range(3):
+            connection.patiently("INCR", "visits")
+        processes.stop(process)
+        return {"local": [(["GET", "greeting"], "hello"), (["GET", "visits"], "3"), (["DBSIZE"], 2)]}
 
 
-def say(kv, *words, lines=None):
-    """What a command of kv prints, if it says that it went well."""
-    ran = subprocess.run([kv, *map(str, words)], input=lines, capture_output=True, text=True, timeout=2 * PATIENCE)
-    if ran.returncode != 0:
-        raise RuntimeError(f"kv {' '.join(map(str, words))}\n  ended with {ran.returncode}: {ran.stdout}{ran.stderr}")
-    return ran.stdout
+def write_members(kv, quorate, directory):
+    """Leaderless Paxos has replaced member 1 by member 4, and has the learner 5. Member 2 has these changes in a snapshot."""
+    addresses = [f"127.61.4.{host}:17000" for host in range(1, 6)]
+    with reserved(addresses), cli.operating_kv(quorate, kv, directory, "--engine", "paxos", ids=range(1, 6), joins=(4, 5),
+                                               addresses=addresses) as (_, cluster):
+        expect("INCR", 1, cluster.connect(1).patiently("INCR", "count"))
+        for words in (["add", 4, cluster.peer[4]], ["promote", 4], ["remove", 1], ["add", 5, cluster.peer[5]], ["snapshot"]):
+            cluster.admin(2, *words)
+        cluster.processes.stop(cluster.members.pop(1))
+        shutil.rmtree(directory / "node-1")
+        for count, id in enumerate(cluster.members, 2):
+            expect("INCR", count, cluster.connect(id).patiently("INCR", "count"))
+        cluster.stop()
+    return {"members": addresses}
+
+
+def open_members(kv, quorate, directory, addresses):
+    with reserved(addresses), cli.operating_kv(quorate, kv, directory, "--accept-moved-data", ids=range(1, 6), joins=(4, 5),
+                                               addresses=addresses, down=(1,)) as (operator, cluster):
+        members = [{"node": "2", "votes": True}, {"node": "3", "votes": True}, {"node": "4", "votes": True, "address": addresses[3]},
+                   {"node": "5", "votes": False, "address": addresses[4]}]
+        for id in cluster.members:
+            expect(f"the count on node {id}", "5", cluster.connect(id).patiently("GET", "count"))
+            operator.json(members, "members", "-e", f"127.0.0.1:{cluster.sessions[id]}")
+        # The remaining members are a majority only of the new voters.
+        cluster.processes.stop(cluster.members.pop(2))
+        wait_for("a write of the new voters", lambda: expect("SET", "OK", cluster.connect(4).ask("SET", "later", "1")))
+
+
+def expect_rolled_back(cluster, *flags):
+    cluster.start(3, flags)
+    node = cluster.members.pop(3)
+    expect("the exit code of the node whose disk was rolled back", 1, node.wait(PATIENCE))
+    printed = cluster.processes.words_of(node)
+    expect(f"whether {printed!r} names the rollback", True, "was rolled back" in printed)
+
+
+def write_rolled_back(kv, quorate, directory):
+    """Member 3 has learned from the other members that its disk was rolled back."""
+    with tempfile.TemporaryDirectory() as image, cli.operating_kv(quorate, kv, directory, "--engine", "raft") as (_, cluster):
+        cluster.processes.stop(cluster.members[3])
+        subprocess.run(["cp", "-a", "--sparse=always", directory / "node-3", image], check=True)
+        cluster.start(3)
+        for count in range(1, 21):
+            expect("INCR", count, cluster.connect(3).patiently("INCR", "count"))
+        cluster.processes.stop(cluster.members[3])
+        shutil.rmtree(directory / "node-3")
+        shutil.move(f"{image}/node-3", directory)
+        expect_rolled_back(cluster, "--accept-moved-data")
+        cluster.stop()
+    return {"rolled_back": "20"}
+
+
+def open_rolled_back(kv, directory, count):
+    """No member runs that remembers the later state, so only the mark in the log can keep member 3 from starting."""
+    with Processes() as processes:
+        cluster = Cluster(processes, kv, directory, ["--accept-moved-data"])
+        expect_rolled_back(cluster)
+        cluster.start(1)
+        cluster.start(2)
+        expect("the count", count, cluster.connect(1).patiently("GET", "count"))
 
 
 def members(kv, commands):
-    """Every flag of `kv node` and `kv join`, `kv admin` and `kv client`, in the old spelling, and each command."""
+    """The flags of `kv serve`, `kv admin` and `kv client`, and each command."""
     with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
         credentials, secret = CERTIFICATES, Path(folder) / "secret"
         secret.write_text("known to all members of this check\n")
         cluster = Cluster(processes, kv, folder, [
-            "--cluster", "released", "--engine", "raft", "--lease-drift-ppm", 1000, "--election-timeout-ms", 1000, "--quarantine",
+            "--cluster", "released", "--engine", "raft", "--lease-drift-ppm", 1000, "--election-timeout-ms", 1000, "--rejoin-if-damaged",
             "--key-bytes-max", 100, "--value-bytes-max", 1000, "--request-bytes-max", 100_000, "--connections-max", 50,
             "--pipeline-depth-max", 16, "--secret-file", secret, "--tls-ca", credentials / "authority.pem",
         ], ids=(1, 2, 3, 4), joins=(4,))
@@ -99,13 +152,13 @@ def members(kv, commands):
         same(["SET", "a key of more than 100 bytes"], "-ERR", connection.ask("SET", "k" * 101, ""))
         same(["SET", "a value of more than 1000 bytes"], "-ERR", connection.ask("SET", "k", "v" * 1001))
 
-        at = f"127.0.0.1:{cluster.peer[4]}"
+        at = cluster.peer[4]
         for errand in (["add", 4, at], ["promote", 4], ["address", 4, at], ["transfer", 4], ["transfer"], ["snapshot"], ["status"]):
             cluster.admin(3, *errand)
         same(["kv", "admin", "members"], 4, cluster.admin(3, "members").count("node "))
         client = ["client", "--servers", cluster.servers(), "--cluster", "released", "--deadline", 30]
-        same(["kv", "client", "INCR"], "1\n", say(kv, *client, "INCR", "visits"))
-        same(["kv", "client"], "2\n2\n(nil)\n", say(kv, *client, lines="INCR visits\nGET visits\nGET none\n"))
+        same(["kv", "client", "INCR"], "1\n", output_of(kv, *client, "INCR", "visits"))
+        same(["kv", "client"], "2\n2\n(nil)\n", output_of(kv, *client, lines="INCR visits\nGET visits\nGET none\n"))
         cluster.admin(1, "remove", 4)
         same(["members that ended well"], [0, 0, 0, 0], cluster.stop())
 
@@ -114,27 +167,27 @@ def by_itself(kv):
     """The flags of `kv` without a subcommand, and of `kv unsafely-recover`."""
     with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
         data, port = Path(folder) / "data", free_ports(6)[0]
-        three = processes.start(kv, "--data", data, "--port", port, "--sessions-port", port + 3, "--cluster", "old",
+        three = processes.start(kv, "--data", data, "--port", port, "--client-port", port + 3, "--cluster", "old",
                                 "--engine", "multi-paxos", "--election-timeout-ms", 1000)
         same(["SET", "saved", "yes"], "OK", Redis(port).patiently("SET", "saved", "yes"))
         same(["GET", "saved"], "yes", Redis(port + 2).patiently("GET", "saved"))
         servers = ",".join(f"{id}=127.0.0.1:{port + 2 + id}" for id in (1, 2, 3))
-        same(["kv", "client", "INCR"], "1\n", say(kv, "client", "--servers", servers, "--cluster", "old", "INCR", "visits"))
+        same(["kv", "client", "INCR"], "1\n", output_of(kv, "client", "--servers", servers, "--cluster", "old", "INCR", "visits"))
         same(["kv ended well"], 0, processes.stop(three))
 
         survivor = ["unsafely-recover", "--id", 2, "--data", data / "node-2", "--cluster", "old"]
-        store = re.search(r"\b[0-9a-f]{32}\b", say(kv, *survivor))
+        store = re.search(r"\b[0-9a-f]{32}\b", output_of(kv, *survivor))
         if store is None:
             raise RuntimeError("kv unsafely-recover does not name the disk any more")
         cluster = Cluster(processes, kv, folder, ["--cluster", "new"], ids=(1,))
-        say(kv, *survivor, "--new-cluster", "new", "--into", Path(folder) / "node-1", "--accept-loss-of", store[0],
-            "--founder", 1, "--founders", 1)
+        output_of(kv, *survivor, "--new-cluster", "new", "--into", Path(folder) / "node-1", "--accept-loss-of", store[0],
+            "--initial-member", 1, "--initial-members", 1)
         cluster.start(1)
         same(["GET", "saved"], "yes", cluster.connect(1).patiently("GET", "saved"))
 
 
 def credentials(kv, quorate):
-    """The flags that 0.1.2 has added to `kv node`, its status page, its log in JSON, and the reload on SIGHUP."""
+    """Further flags of `kv serve`, its status page, its log in JSON, and the reload on SIGHUP."""
     with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
         folder, (http, tls) = Path(folder), free_ports(2)
         for name in ("secret", "writer", "page"):
@@ -187,7 +240,7 @@ def discovery(kv, quorate):
 
         def start(number):
             return processes.start(
-                kv, "node", "--engine", "raft", "--cluster", "found", "--data", folder / f"machine-{number}", "--secret-file", folder / "secret",
+                kv, "serve", "--engine", "raft", "--cluster", "found", "--data", folder / f"machine-{number}", "--secret-file", folder / "secret",
                 "--seeds", ", ".join(f"127.0.0.1:{port}" for port in peers), "--expect", 1, "--voters", 1, "--no-bootstrap",
                 "--leave-on-stop", "--no-follow-moves", "--peer-listen", f"127.0.0.1:{peers[number]}",
                 "--listen", f"127.0.0.1:{clients[number]}", "--http", f"127.0.0.1:{pages[number]}")

@@ -1,16 +1,14 @@
 """A rolling upgrade of a partitioned table under load: hosts of a release and of this checkout in one cluster."""
 
 import contextlib
-import math
 import signal
 import socket
 import tempfile
 import time
 
 from common import PATIENCE, Processes, expect, free_ports, wait_for
-from upgrade import PAUSE, Load, Writer
+from upgrade import Load, Writer
 
-ENGINES = ("raft", "multi-paxos")
 # The hosts that run this checkout from their first start on.
 BOOTSTRAPS = {"released": (), "mixed": (1,)}
 HOSTS = (1, 2, 3)
@@ -33,25 +31,20 @@ class Appender(Writer):
     def __init__(self, id, port):
         super().__init__(f"appended-{id}")
         self.port, self.number, self.outcomes = port, id * 1_000_000, {}
-        # The start of the current write, and the writers whose older writes this writer waits for.
-        self.began, self.rivals = math.inf, ()
 
     def write(self):
         self.number += 1
-        self.began = began = time.monotonic()
+        began = time.monotonic()
         try:
             self.outcomes[self.number] = ask(self.port, "append", self.number, *KEYS)
         except ConnectionRefusedError:
             self.outcomes[self.number] = "refused"
         except (OSError, RuntimeError):
             self.outcomes[self.number] = "unknown"
-        self.began = math.inf
         if self.outcomes[self.number] == "acknowledged":
             self.acknowledged += 1
             # The pause leaves processor time to the other checks.
             self.stopped.wait(min(1, 3 * (time.monotonic() - began)))
-            while any(rival.began < began for rival in self.rivals) and not self.stopped.wait(PAUSE):
-                pass
 
     def check(self, id, stored):
         acknowledged = [number for number, outcome in self.outcomes.items() if outcome == "acknowledged"]
@@ -81,11 +74,10 @@ def explained(hosts, writers):
         raise RuntimeError("\n".join(filter(None, lines))) from error
 
 
-def rolling(old, new, engine, bootstrap, has_clients):
-    """Upgrades the hosts one at a time. Both versions request splits, and a host is rolled back before the last host is upgraded.
-    With `has_clients`, each host also has a client port, and is a remote client of the other hosts."""
+def rolling(old, new, engine, bootstrap):
+    """Upgrades the hosts one at a time. Both versions request splits, and a host is rolled back before the last host is upgraded."""
     with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
-        ports, hosts = free_ports((3 if has_clients else 2) * len(HOSTS)), {}
+        ports, hosts = free_ports(3 * len(HOSTS)), {}
         client = dict(zip(HOSTS, ports))
 
         def start(id, program):
@@ -104,17 +96,14 @@ def rolling(old, new, engine, bootstrap, has_clients):
         for id in HOSTS:
             start(id, new if id in BOOTSTRAPS[bootstrap] else old)
         writers = [Appender(id, client[id]) for id in HOSTS]
-        # With a host of 0.1.1, transactions do not queue for a key. On a slow machine, two writers then starve the third.
-        for writer in () if has_clients else writers:
-            writer.rivals = writers
-        # A host with a client alternates between its own table and its remote table, so two writes reach both.
-        with explained(hosts, writers), Load(writers, 2 if has_clients else 5) as load:
+        # A host alternates between its own table and its remote table, so two writes reach both.
+        with explained(hosts, writers), Load(writers, 2) as load:
             load.wait_for_progress("after the bootstrap")
             restart(1, new)
             split(1, "i")
             restart(2, new)
             split(3, "x")
-            for id in HOSTS if has_clients else ():
+            for id in HOSTS:
                 wait_for(f"a healthy cluster, as host {id} sees it", lambda: expect("the report", "3 3 3", ask(client[id], "report")))
             restart(1, old)
             restart(1, new)

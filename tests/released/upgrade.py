@@ -132,19 +132,6 @@ def expect_one_cluster_id(cluster):
     wait_for("one cluster ID", compare)
 
 
-def expect_refused_change(cluster):
-    """Leaderless Paxos refuses a change while member 3 runs the release, which could not follow the change."""
-
-    def add():
-        words = [cluster.kv, "admin", "--client", f"127.0.0.1:{cluster.client[1]}", "add", "4", f"127.0.0.1:{cluster.peer[4]}"]
-        asked = subprocess.run(words, capture_output=True, text=True, timeout=2 * PATIENCE)
-        assert asked.returncode != 0, "a member was added beside a member of the release"
-        if "node 3 runs quorate before 0.1.3; upgrade it first" not in asked.stdout + asked.stderr:
-            raise RuntimeError(asked.stdout + asked.stderr)
-
-    wait_for("the refusal of a change", add)
-
-
 def upgrade_members(cluster, load, old_kv, is_upgraded, has_leader):
     """Upgrades one member at a time. Before the last upgrade, member 1 is rolled back and upgraded again."""
 
@@ -171,8 +158,6 @@ def upgrade_members(cluster, load, old_kv, is_upgraded, has_leader):
         lead(3)
     restart(1, old_kv, signal.SIGKILL)
     restart(1, cluster.kv)
-    if not has_leader:
-        expect_refused_change(cluster)
     restart(3, cluster.kv)
 
 
@@ -199,10 +184,10 @@ def rolling(old_kv, new_kv, engine, bootstrap):
             load.wait_for_progress("after the bootstrap")
             upgrade_members(cluster, load, old_kv, BOOTSTRAPS[bootstrap], has_leader)
             cluster.start(4)
-            cluster.admin(1, "add", 4, f"127.0.0.1:{cluster.peer[4]}")
+            cluster.admin(1, "add", 4, cluster.peer[4])
             cluster.admin(1, "promote", 4)
             expect_one_cluster_id(cluster)
-            load.wait_for_progress("after the cluster has got its ID")
+            load.wait_for_progress("after a member was added")
         for id in cluster.members:
             connection = cluster.connect(id)
             for writer in writers:

@@ -155,8 +155,9 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 18] = [
+const LEAVES: [&str; 19] = [
     "quorate-tests",
+    "released",
     "tidy",
     "nemesis",
     "xtask",

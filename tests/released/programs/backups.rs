@@ -10,17 +10,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
+use quorate::admin::{AdminClient, NewCluster};
+use quorate::backup::{BackupError, BackupInfo, RestoreListener, restore_backup};
+use quorate::client::{ClientAccess, Permission, Remote, Secret};
+use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
+use quorate::engine::Engine;
+use quorate::local::LocalNetwork;
+use quorate::machine::{Index, SessionId};
+use quorate::runtime::SessionAnswer;
+use quorate::storage::{SessionOp, StorageError};
 use quorate::{
-    AdminClient, ApplyContext, BackupError, BackupInfo, Client, ClientAccess, ClientConfig, ClientListener,
-    ClientListenerConfig, Engine, Error, FileLog, FileLogConfig, Index, LocalNetwork, MultiPaxos, NewCluster,
-    Node, NodeId, Paxos, Permission, Queryable, Raft, Remote, RestoreListener, Secret, SessionAnswer,
-    SessionId, SessionOp, StartError, StateMachine, StorageError, restore_backup, snapshot_with_serde,
+    ApplyContext, Client, ClientListener, Error, FileLog, MultiPaxos, Node, NodeId, Paxos,
+    Queryable, Raft, StartError, StateMachine, snapshot_with_serde,
 };
 use quorate_storage_file::disk::{File, Folder, Lock, RealFolder, Volume};
 use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
@@ -97,7 +104,10 @@ impl Folder for OnVolume {
 
 fn open(folder: &Path, volume: u64) -> Result<FileLog, StorageError> {
     let folder = OnVolume(RealFolder::open(folder).expect("a folder"), volume);
-    FileLog::open_in_with_config(Arc::new(folder), FileLogConfig::default().segment_bytes(16 << 10))
+    FileLog::open_in_with_config(
+        Arc::new(folder),
+        FileLogConfig::default().segment_bytes(16 << 10),
+    )
 }
 
 fn start<E: Engine>(folder: &Path, volume: u64) -> Result<Vec<Node<Notes>>, StartError> {
@@ -112,21 +122,37 @@ fn start<E: Engine>(folder: &Path, volume: u64) -> Result<Vec<Node<Notes>>, Star
 
 fn access() -> Outcome<ClientAccess> {
     let access = ClientAccess::default().secret(Permission::Administer, Secret::new(OPERATOR)?);
-    Ok(access.secret(Permission::Write, Secret::new(SERVICE)?).anonymous(Permission::Read))
+    Ok(access
+        .secret(Permission::Write, Secret::new(SERVICE)?)
+        .anonymous(Permission::Read))
 }
 
 async fn listen(node: &Node<Notes>) -> Outcome<ClientListener> {
-    Ok(ClientListenerConfig::default().open_with_access(ANY, node.clone(), access()?).await?)
+    Ok(ClientListenerConfig::default().serve(
+        TcpListener::bind(ANY).await?,
+        node.clone(),
+        access()?,
+    )?)
 }
 
 fn admin(cluster: &str, address: SocketAddr, secret: &[u8]) -> Outcome<AdminClient> {
-    Ok(AdminClient::remote(cluster, [address.to_string()], Some(Secret::new(secret)?)))
+    Ok(AdminClient::remote(
+        cluster,
+        [address.to_string()],
+        Some(Secret::new(secret)?),
+    ))
 }
 
 /// The third note. However often it is proposed, it is written once.
 async fn once(node: &Node<Notes>, session: SessionId) -> Outcome<()> {
-    let op = SessionOp::Command { session, sequence: 1, acknowledged: 0 };
-    let (_, answer) = node.propose_in_session(op, Bytes::from_static(b"\x04once")).await?;
+    let op = SessionOp::Command {
+        session,
+        sequence: 1,
+        acknowledged: 0,
+    };
+    let (_, answer) = node
+        .propose_in_session(op, Bytes::from_static(b"\x04once"))
+        .await?;
     assert_eq!(answer, SessionAnswer::Answered(Bytes::from_static(&[3])));
     Ok(())
 }
@@ -140,18 +166,30 @@ async fn write<E: Engine>(folder: &Path) -> Outcome<String> {
     let service = Client::<Notes>::with_config(service, ClientConfig::default());
     assert_eq!(service.execute(&"one".to_owned()).await?, 1);
     assert_eq!(service.execute(&"two".to_owned()).await?, 2);
-    let open = SessionOp::Open { idle_max_ms: u64::MAX };
+    let open = SessionOp::Open {
+        idle_max_ms: u64::MAX,
+    };
     let (_, opened) = nodes[1].propose_in_session(open, Bytes::new()).await?;
-    let SessionAnswer::Opened(session) = opened else { panic!("{opened:?}") };
+    let SessionAnswer::Opened(session) = opened else {
+        panic!("{opened:?}")
+    };
     once(&nodes[1], session).await?;
 
-    let stranger = Client::<Notes>::with_config(Remote::members("notes", members), ClientConfig::default());
+    let stranger =
+        Client::<Notes>::with_config(Remote::members("notes", members), ClientConfig::default());
     assert_eq!(stranger.query(&()).await?, BACKED_UP);
     let refused = stranger.execute(&"no".to_owned()).await;
     assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
-    let refused = admin("notes", port.local_addr(), SERVICE)?.backup(Vec::new()).await;
+    let refused = admin("notes", port.local_addr(), SERVICE)?
+        .backup(Vec::new())
+        .await;
     assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
-    assert!(admin("notes", port.local_addr(), b"a guess that is wrong")?.members().await.is_err());
+    assert!(
+        admin("notes", port.local_addr(), b"a guess that is wrong")?
+            .members()
+            .await
+            .is_err()
+    );
 
     let operator = admin("notes", port.local_addr(), OPERATOR)?;
     assert_eq!(operator.members().await?.voters().len(), 3);
@@ -164,19 +202,33 @@ async fn write<E: Engine>(folder: &Path) -> Outcome<String> {
     for node in nodes {
         node.shutdown().await;
     }
-    Ok(format!("{} {} {} {}", E::NAME, info.checksum, session.index, session.offset))
+    Ok(format!(
+        "{} {} {} {}",
+        E::NAME,
+        info.checksum,
+        session.index,
+        session.offset
+    ))
 }
 
 /// The logs go on where they were written, and not on a snapshot of their file system.
 async fn go_on<E: Engine>(folder: &Path, session: SessionId) -> Outcome<()> {
     let refused = start::<E>(folder, VOLUME + 1).map(drop);
-    let is_refused =
-        matches!(refused, Err(StartError::Storage(StorageError::Foreign { field: "volume", .. })));
+    let is_refused = matches!(
+        refused,
+        Err(StartError::Storage(StorageError::Foreign {
+            field: "volume",
+            ..
+        }))
+    );
     assert!(is_refused, "{refused:?}");
     let nodes = start::<E>(folder, VOLUME)?;
     once(&nodes[2], session).await?;
     for node in &nodes {
-        assert_eq!(node.read(|notes| notes.query(())).await?, format!("{BACKED_UP} later"));
+        assert_eq!(
+            node.read(|notes| notes.query(())).await?,
+            format!("{BACKED_UP} later")
+        );
     }
     Ok(())
 }
@@ -184,7 +236,10 @@ async fn go_on<E: Engine>(folder: &Path, session: SessionId) -> Outcome<()> {
 /// A cluster that has begun with the backup has its state and its sessions.
 async fn begun<E: Engine>(folder: &Path, notes: Notes, session: SessionId) -> Outcome<Node<Notes>> {
     let node = Node::builder("notes-2", 1, [1], notes).storage(open(folder, VOLUME)?);
-    let node = node.transport(LocalNetwork::new().transport(1)).engine::<E>().start()?;
+    let node = node
+        .transport(LocalNetwork::new().transport(1))
+        .engine::<E>()
+        .start()?;
     once(&node, session).await?;
     assert_eq!(node.read(|notes| notes.query(())).await?, BACKED_UP);
     assert_eq!(node.propose("anew".to_owned()).await?, 4);
@@ -194,22 +249,38 @@ async fn begun<E: Engine>(folder: &Path, notes: Notes, session: SessionId) -> Ou
 async fn read<E: Engine>(folder: &Path, checksum: u32, session: SessionId) -> Outcome<()> {
     let backup = std::fs::read(folder.join("backup"))?;
     let info = BackupInfo::read(&*backup).await?;
-    assert_eq!((info.cluster.as_str(), &*info.engine, info.checksum), ("notes", E::NAME.0, checksum));
-    assert!(info.index > session.index && info.membership.voters().len() == 3, "{info}");
+    assert_eq!(
+        (info.cluster.as_str(), &*info.engine, info.checksum),
+        ("notes", E::NAME.0, checksum)
+    );
+    assert!(
+        info.index > session.index && info.membership.voters().len() == 3,
+        "{info}"
+    );
     let cut = BackupInfo::read(&backup[..backup.len() - 1]).await;
     assert!(matches!(cut, Err(BackupError::CutOff { .. })), "{cut:?}");
 
     // From its file, on the same engine.
-    let (here, file) = (folder.join("restored"), tokio::fs::File::open(folder.join("backup")).await?);
-    let new = NewCluster { name: "notes-2".to_owned(), members: vec![NodeId(1)] };
+    let (here, file) = (
+        folder.join("restored"),
+        tokio::fs::File::open(folder.join("backup")).await?,
+    );
+    let new = NewCluster {
+        name: "notes-2".to_owned(),
+        members: vec![NodeId(1)],
+    };
     let to = (NodeId(1), open(&here, VOLUME)?);
     let notes = restore_backup::<E, _>("notes", file, &new, to, Notes::default()).await?;
     begun::<E>(&here, notes, session).await?;
 
     // Sent by an operator, on Raft whatever the engine was.
-    let (there, waiting) = (folder.join("sent"), RestoreListener::open(ANY, "notes-2", access()?).await?);
+    let (there, waiting) = (
+        folder.join("sent"),
+        RestoreListener::open(ANY, "notes-2", access()?).await?,
+    );
     let operator = admin("notes-2", waiting.local_addr(), OPERATOR)?;
-    let beginning = waiting.begin::<Raft, _, _>("notes", [1], 1, || open(&there, VOLUME), Notes::default);
+    let beginning =
+        waiting.begin::<Raft, _, _>("notes", [1], 1, || open(&there, VOLUME), Notes::default);
     let sending = async {
         assert_eq!(operator.awaits_backup().await, Ok(true));
         assert_eq!(operator.restore(&*backup).await, Ok(()));
@@ -238,20 +309,27 @@ async fn by_hand(address: SocketAddr) -> Outcome<()> {
         mac.finalize().into_bytes().to_vec()
     };
     let mut welcome = [0; 33];
-    stream.write_all(&[vec![1], proof("caller")].concat()).await?;
+    stream
+        .write_all(&[vec![1], proof("caller")].concat())
+        .await?;
     stream.read_exact(&mut welcome).await?;
     assert_eq!(welcome[..], [vec![0], proof("called")].concat());
 
     // Request 5: administration, back up, no node.
     let call = [&5_u64.to_le_bytes()[..], &[4, 10, 0], &[0; 8]].concat();
-    let header = [call.len() as u32, crc32c::crc32c(&call)].map(u32::to_le_bytes).concat();
+    let header = [call.len() as u32, crc32c::crc32c(&call)]
+        .map(u32::to_le_bytes)
+        .concat();
     stream.write_all(&[header, call].concat()).await?;
     let mut backup = Vec::new();
     loop {
         let mut frame = vec![0; stream.read_u32_le().await? as usize];
         let checksum = stream.read_u32_le().await?;
         stream.read_exact(&mut frame).await?;
-        assert_eq!((checksum, &frame[..8]), (crc32c::crc32c(&frame), &5_u64.to_le_bytes()[..]));
+        assert_eq!(
+            (checksum, &frame[..8]),
+            (crc32c::crc32c(&frame), &5_u64.to_le_bytes()[..])
+        );
         match &frame[8..] {
             [5, piece @ ..] => backup.extend(piece),
             // Node 1 leads, and the answer is empty.
@@ -259,13 +337,21 @@ async fn by_hand(address: SocketAddr) -> Outcome<()> {
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(BackupInfo::read(&*backup).await?.cluster.as_str(), "notes-2");
+    assert_eq!(
+        BackupInfo::read(&*backup).await?.cluster.as_str(),
+        "notes-2"
+    );
     Ok(())
 }
 
 async fn read_with(folder: &Path, words: &[&str]) -> Outcome<()> {
-    let [engine, checksum, index, offset] = words else { return Err("say what `write` has said".into()) };
-    let session = SessionId { index: Index(index.parse()?), offset: offset.parse()? };
+    let [engine, checksum, index, offset] = words else {
+        return Err("say what `write` has said".into());
+    };
+    let session = SessionId {
+        index: Index(index.parse()?),
+        offset: offset.parse()?,
+    };
     match *engine {
         "raft" => read::<Raft>(folder, checksum.parse()?, session).await,
         "multi-paxos" => read::<MultiPaxos>(folder, checksum.parse()?, session).await,
@@ -276,7 +362,9 @@ async fn read_with(folder: &Path, words: &[&str]) -> Outcome<()> {
 async fn run(words: &[&str]) -> Outcome<()> {
     match words {
         ["write", folder, "raft"] => println!("{}", write::<Raft>(folder.as_ref()).await?),
-        ["write", folder, "multi-paxos"] => println!("{}", write::<MultiPaxos>(folder.as_ref()).await?),
+        ["write", folder, "multi-paxos"] => {
+            println!("{}", write::<MultiPaxos>(folder.as_ref()).await?)
+        }
         ["write", folder, _] => println!("{}", write::<Paxos>(folder.as_ref()).await?),
         ["read", folder, said @ ..] => read_with(folder.as_ref(), said).await?,
         _ => {
@@ -289,7 +377,7 @@ async fn run(words: &[&str]) -> Outcome<()> {
 }
 
 #[tokio::main]
-async fn main() -> Outcome<()> {
+pub async fn main() -> Outcome<()> {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     tokio::time::timeout(Duration::from_secs(120), run(&words)).await?

@@ -6,10 +6,8 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::{
-    ApplyContext, FileLog, FileLogConfig, Node, NodeId, Raft, RecoveryMode, StateMachine, Tcp,
-    snapshot_with_serde,
-};
+use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::{ApplyContext, FileLog, Node, NodeId, Raft, StateMachine, Tcp, snapshot_with_serde};
 use quorate_discovery::{Assignment, Discovery, DiscoveryConfig, DiscoveryError, Machine, Secret};
 use serde::{Deserialize, Serialize};
 
@@ -47,27 +45,57 @@ impl Member {
             .replace_after(Some(Duration::from_secs(600)))
             .advertised(Some(address.to_owned()))
             .secret(Some(secret.clone()));
-        let discovery = config.start("orders", &addresses[..3], address, &directory).await?;
+        let discovery = config
+            .start("orders", &addresses[..3], address, &directory)
+            .await?;
 
         let assignment = discovery.assignment().await?;
-        let Assignment { node, members, joins, peers, .. } = assignment.clone();
-        let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+        let Assignment {
+            node,
+            members,
+            joins,
+            peers,
+            ..
+        } = assignment.clone();
+        let log = FileLogConfig::default()
+            .segment_bytes(64 << 10)
+            .confirmed(RecoveryMode::AcceptMoved);
         let builder = Node::builder("orders", node, members, Counter::default())
             .engine::<Raft>()
             .storage(FileLog::open_with_config(&directory, log)?)
-            .transport(Tcp::listen(address).await?.with_peers(node, peers).with_secret(secret));
+            .transport(
+                Tcp::listen(address)
+                    .await?
+                    .with_peers(node, peers)
+                    .with_secret(secret),
+            );
         let node = if joins { builder.join() } else { builder }.start()?;
         discovery.follow(&node).await;
-        Ok(Self { discovery, assignment, node })
+        Ok(Self {
+            discovery,
+            assignment,
+            node,
+        })
     }
 
     /// What must be the same after a restart.
     fn identity(&self) -> String {
-        let Assignment { node, members, joins, .. } = &self.assignment;
+        let Assignment {
+            node,
+            members,
+            joins,
+            ..
+        } = &self.assignment;
         let machines = self.discovery.machines();
-        let machine = machines.iter().find(|machine| machine.node == Some(*node)).expect("it lists itself");
+        let machine = machines
+            .iter()
+            .find(|machine| machine.node == Some(*node))
+            .expect("it lists itself");
         let members: Vec<u64> = members.iter().map(|member| member.0).collect();
-        format!("machine {} is node {} of {members:?}, joins: {joins}\n", machine.id, node.0)
+        format!(
+            "machine {} is node {} of {members:?}, joins: {joins}\n",
+            machine.id, node.0
+        )
     }
 
     /// Reads the counter. A machine that has just joined may first have to catch up.
@@ -96,21 +124,36 @@ async fn stop(members: Vec<Member>) {
 
 async fn write(directory: &Path, addresses: &[&str]) -> Fallible {
     let members = start_four(directory, addresses).await?;
-    let joins: Vec<bool> = members.iter().map(|member| member.assignment.joins).collect();
+    let joins: Vec<bool> = members
+        .iter()
+        .map(|member| member.assignment.joins)
+        .collect();
     assert_eq!(joins, [false, false, false, true]);
     assert_eq!(members[0].counter().await, 0);
     assert_eq!(members[0].node.propose(40).await?, 40);
     assert_eq!(members[3].counter().await, 40);
 
     let discovery = &members[0].discovery;
-    while discovery.machines().iter().filter(|machine| machine.is_alive()).count() < 4 {
+    while discovery
+        .machines()
+        .iter()
+        .filter(|machine| machine.is_alive())
+        .count()
+        < 4
+    {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    for Machine { address, has_left, .. } in discovery.machines() {
+    for Machine {
+        address, has_left, ..
+    } in discovery.machines()
+    {
         assert!(addresses.contains(&address.as_str()) && !has_left);
     }
     assert!(discovery.metrics_text().contains("quorate_"));
-    std::fs::write(directory.join("identities"), members.iter().map(Member::identity).collect::<String>())?;
+    std::fs::write(
+        directory.join("identities"),
+        members.iter().map(Member::identity).collect::<String>(),
+    )?;
     stop(members).await;
     Ok(())
 }
@@ -121,11 +164,21 @@ async fn read(directory: &Path, addresses: &[&str]) -> Fallible {
         assert_eq!(member.counter().await, 40);
     }
     let identities: String = members.iter().map(Member::identity).collect();
-    assert_eq!(identities, std::fs::read_to_string(directory.join("identities"))?);
+    assert_eq!(
+        identities,
+        std::fs::read_to_string(directory.join("identities"))?
+    );
     assert_eq!(members[1].node.propose(2).await?, 42);
 
     let new = Member::start(directory, addresses, 4).await?;
-    assert_eq!((new.assignment.node, new.assignment.joins, new.counter().await), (NodeId(5), true, 42));
+    assert_eq!(
+        (
+            new.assignment.node,
+            new.assignment.joins,
+            new.counter().await
+        ),
+        (NodeId(5), true, 42)
+    );
     new.discovery.leave(&new.node).await?;
     members.push(new);
     stop(members).await;
@@ -144,19 +197,23 @@ fn free_address() -> Fallible<(String, TcpListener)> {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory, addresses @ ..] => write(Path::new(directory), addresses).await,
         ["read", directory, addresses @ ..] => read(Path::new(directory), addresses).await,
         _ => {
             let directory = tempfile::tempdir()?;
-            let free = (0..4).map(|_| free_address()).collect::<Fallible<Vec<_>>>()?;
+            let free = (0..4)
+                .map(|_| free_address())
+                .collect::<Fallible<Vec<_>>>()?;
             let addresses: Vec<String> = free.into_iter().map(|(address, _)| address).collect();
             let addresses: Vec<&str> = addresses.iter().map(String::as_str).collect();
             let wrong = DiscoveryConfig::default().expected(0);
-            let refused: DiscoveryError =
-                wrong.start("orders", &addresses, addresses[0], &directory).await.expect_err("0 is too few");
+            let refused: DiscoveryError = wrong
+                .start("orders", &addresses, addresses[0], &directory)
+                .await
+                .expect_err("0 is too few");
             assert!(refused.to_string().contains("expected"), "{refused}");
             write(directory.path(), &addresses).await
         }

@@ -16,7 +16,8 @@ use quorate::outbox::{Delivery, Outbox, OutboxQueue};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, FileLog, Node, NodeConfig, NodeId, Raft, ReadLevel, StateMachine, snapshot_with_serde,
+    ApplyContext, FileLog, Node, NodeConfig, NodeId, Raft, ReadLevel, StateMachine,
+    snapshot_with_serde,
 };
 use quorate_testkit::Random;
 use quorate_testkit::service::Service;
@@ -55,7 +56,8 @@ impl StateMachine for Reminders {
 
     fn apply(&mut self, at: ApplyContext, Json(command): Json<Command>) -> Json<usize> {
         if !matches!(command, Command::Members { .. }) {
-            self.history.push(record(ChangePosition::from(at), &command));
+            self.history
+                .push(record(ChangePosition::from(at), &command));
         }
         match command {
             Command::Remind { after_ms, text } => {
@@ -74,11 +76,15 @@ impl StateMachine for Reminders {
     }
 
     fn next_timer(&self) -> Option<(LogTime, Json<Command>)> {
-        self.waiting.first().map(|(due, _)| (LogTime(*due), Json(Command::SendDue)))
+        self.waiting
+            .first()
+            .map(|(due, _)| (LogTime(*due), Json(Command::SendDue)))
     }
 
     fn members_changed(members: &[Member]) -> Option<Json<Command>> {
-        Some(Json(Command::Members { members: members.to_vec() }))
+        Some(Json(Command::Members {
+            members: members.to_vec(),
+        }))
     }
 
     snapshot_with_serde!(nonblocking, json);
@@ -110,30 +116,44 @@ struct Outside {
 }
 
 fn record(position: ChangePosition, command: &Command) -> (String, String) {
-    (position.to_string(), serde_json::to_string(command).expect("a command is valid JSON"))
+    (
+        position.to_string(),
+        serde_json::to_string(command).expect("a command is valid JSON"),
+    )
 }
 
 fn remind(after_ms: u64, text: &str) -> Json<Command> {
-    Json(Command::Remind { after_ms, text: text.to_owned() })
+    Json(Command::Remind {
+        after_ms,
+        text: text.to_owned(),
+    })
 }
 
 /// Starts the members, and waits until their labels are in the state.
 async fn start(directory: &Path, rack: &'static str) -> Fallible<Vec<Node<Reminders>>> {
-    let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+    let log = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .confirmed(RecoveryMode::AcceptMoved);
     let network = LocalNetwork::new();
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {
         let config = NodeConfig::default().request_timeout(Duration::from_secs(60));
         let node = Node::builder("reminders", id, [1, 2, 3], Reminders::default())
             .engine::<Raft>()
-            .storage(FileLog::open_with_config(directory.join(id.to_string()), log)?)
+            .storage(FileLog::open_with_config(
+                directory.join(id.to_string()),
+                log,
+            )?)
             .transport(network.transport(id))
             .config(config.label("rack", rack).zone(format!("zone-{id}")))
             .start()?;
         nodes.push(node);
     }
     let is_in_rack = move |member: &Member| member.labels.get("rack").is_some_and(|it| it == rack);
-    until(&nodes[0], move |state| state.members.len() == 3 && state.members.iter().all(is_in_rack)).await?;
+    until(&nodes[0], move |state| {
+        state.members.len() == 3 && state.members.iter().all(is_in_rack)
+    })
+    .await?;
     for node in &nodes {
         let members = node.members_with_labels(ReadLevel::Linearizable).await?;
         assert_eq!(members, node.read(|state| state.members.clone()).await?);
@@ -157,7 +177,10 @@ async fn until(
 fn deliver(
     nodes: &[Node<Reminders>],
     rejected: &'static str,
-) -> (JoinSet<quorate::Error>, mpsc::UnboundedReceiver<Delivery<String>>) {
+) -> (
+    JoinSet<quorate::Error>,
+    mpsc::UnboundedReceiver<Delivery<String>>,
+) {
     let (sender, received) = mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
     for node in nodes.iter().cloned() {
@@ -165,7 +188,11 @@ fn deliver(
         let send = move |delivery: Delivery<String>| {
             let is_accepted = delivery.event != rejected;
             let is_sent = sender.send(delivery).is_ok();
-            std::future::ready(if is_accepted && is_sent { Ok(()) } else { Err("the receiver is down") })
+            std::future::ready(if is_accepted && is_sent {
+                Ok(())
+            } else {
+                Err("the receiver is down")
+            })
         };
         tasks.spawn(async move { node.deliver_outbox(send).await });
     }
@@ -181,7 +208,10 @@ async fn delivery_of(
     loop {
         let delivery = received.recv().await.ok_or("no member delivers")?;
         if delivery.sequence >= sequence {
-            assert_eq!((delivery.sequence, delivery.event.as_str()), (sequence, event));
+            assert_eq!(
+                (delivery.sequence, delivery.event.as_str()),
+                (sequence, event)
+            );
             return Ok(delivery);
         }
     }
@@ -191,8 +221,16 @@ async fn delivery_of(
 async fn remind_once(node: &Node<Reminders>, session: SessionId) -> Fallible<usize> {
     let mut command = BytesMut::new();
     remind(DAY_MS, "tomorrow").encode(&mut command)?;
-    let operation = SessionOp::Command { session, sequence: 1, acknowledged: 0 };
-    match node.propose_in_session(operation, command.freeze()).await?.1 {
+    let operation = SessionOp::Command {
+        session,
+        sequence: 1,
+        acknowledged: 0,
+    };
+    match node
+        .propose_in_session(operation, command.freeze())
+        .await?
+        .1
+    {
         SessionAnswer::Answered(response) => Ok(Json::<usize>::decode(response)?.0),
         other => Err(format!("the session has answered {other:?}").into()),
     }
@@ -245,14 +283,20 @@ async fn write(directory: &Path) -> Fallible {
     expect_changes(&nodes[2], ChangePosition::START, &history).await?;
 
     let outside = Outside {
-        cluster_id: nodes[0].cluster_id().ok_or("the cluster has no ID")?.to_string(),
+        cluster_id: nodes[0]
+            .cluster_id()
+            .ok_or("the cluster has no ID")?
+            .to_string(),
         idempotency_key: cake.idempotency_key,
         fencing_token: cake.fencing_token,
         session: (session.index.0, session.offset),
         response,
         history,
     };
-    std::fs::write(directory.join("outside.json"), serde_json::to_vec(&outside)?)?;
+    std::fs::write(
+        directory.join("outside.json"),
+        serde_json::to_vec(&outside)?,
+    )?;
     for node in nodes {
         node.shutdown().await;
     }
@@ -264,18 +308,34 @@ async fn read(directory: &Path) -> Fallible {
     let nodes = start(directory, "new").await?;
     let (tasks, mut received) = deliver(&nodes, "none");
     let cake = delivery_of(&mut received, 2, "cake").await?;
-    assert!(cake.idempotency_key == outside.idempotency_key && cake.fencing_token > outside.fencing_token);
+    assert!(
+        cake.idempotency_key == outside.idempotency_key
+            && cake.fencing_token > outside.fencing_token
+    );
     delivery_of(&mut received, 3, "coffee").await?;
     delivery_of(&mut received, 4, "dinner").await?;
     until(&nodes[0], |state| state.outbox.is_empty()).await?;
     drop(tasks);
 
-    let session = SessionId { index: Index(outside.session.0), offset: outside.session.1 };
+    let session = SessionId {
+        index: Index(outside.session.0),
+        offset: outside.session.1,
+    };
     assert_eq!(remind_once(&nodes[0], session).await?, outside.response);
     for node in &nodes {
         let state = node.read(Reminders::clone).await?;
-        assert_eq!(node.cluster_id().map(|id| id.to_string()).as_ref(), Some(&outside.cluster_id));
-        assert_eq!(state.waiting.iter().map(|(_, text)| text).collect::<Vec<_>>(), ["tomorrow"]);
+        assert_eq!(
+            node.cluster_id().map(|id| id.to_string()).as_ref(),
+            Some(&outside.cluster_id)
+        );
+        assert_eq!(
+            state
+                .waiting
+                .iter()
+                .map(|(_, text)| text)
+                .collect::<Vec<_>>(),
+            ["tomorrow"]
+        );
         assert!(state.history.starts_with(&outside.history), "{state:?}");
     }
 
@@ -295,7 +355,13 @@ async fn read(directory: &Path) -> Fallible {
 fn simulate() {
     let service = || {
         let command = |random: &mut Random| remind(random.below(2_000), "soon");
-        let observe = |state: &Reminders| (state.waiting.clone(), state.outbox.clone(), state.history.len());
+        let observe = |state: &Reminders| {
+            (
+                state.waiting.clone(),
+                state.outbox.clone(),
+                state.history.len(),
+            )
+        };
         Service::in_memory(Reminders::default, command, observe)
             .with_outbox()
             .configure(|node, config| config.label("rack", node.to_string()))
@@ -305,7 +371,7 @@ fn simulate() {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory] => write(Path::new(directory)).await,

@@ -1,18 +1,20 @@
 //! Hosts: groups that share a folder and a port. `hosts write FOLDER` leaves data behind, `hosts read FOLDER` opens it in another place.
-//! `hosts single FOLDER` leaves what a host with only group 0 writes, which versions without groups open.
 
 use std::error::Error;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use quorate::admin::AdminClient;
+use quorate::client::{ClientAccess, InProcess};
+use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig, RecoveryMode};
+use quorate::host::{GroupId, SharedFileLog};
+use quorate::local::LocalNetwork;
 use quorate::{
-    AdminClient, ApplyContext, Client, ClientAccess, ClientConfig, ClientListenerConfig, FileLogConfig,
-    FileLogs, GroupId, Host, LocalNetwork, Node, Queryable, Raft, RecoveryMode, StateMachine,
-    snapshot_with_serde,
+    ApplyContext, Client, Host, Node, Queryable, Raft, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 
 type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -42,10 +44,12 @@ impl Queryable for Length {
 }
 
 fn start(folder: &Path, ids: RangeInclusive<u64>) -> Fallible<Vec<Host<Raft>>> {
-    let config = FileLogConfig::default().segment_bytes(64 << 10).shared_segments_max(2);
+    let config = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .shared_segments_max(2);
     let (network, mut hosts) = (LocalNetwork::new(), Vec::new());
     for id in ids {
-        let logs = FileLogs::open_with_config(
+        let logs = SharedFileLog::open_with_config(
             folder.join(id.to_string()),
             config.confirmed(RecoveryMode::AcceptMoved),
         )?;
@@ -63,9 +67,12 @@ fn start(folder: &Path, ids: RangeInclusive<u64>) -> Fallible<Vec<Host<Raft>>> {
 async fn group(hosts: &[Host<Raft>], group: u32) -> Fallible<(Vec<Node<Length>>, Client<Length>)> {
     let mut nodes = Vec::new();
     for host in hosts {
-        nodes.push(host.group(group, hosts.iter().map(Host::id), Length::default()).start()?);
+        nodes.push(
+            host.group(group, hosts.iter().map(Host::id), Length::default())
+                .start()?,
+        );
     }
-    let client = Client::in_process(nodes.clone(), Default::default());
+    let client = Client::with_config(InProcess::members(nodes.clone()), ClientConfig::default());
     client.query(&()).await?;
     Ok((nodes, client))
 }
@@ -101,23 +108,34 @@ async fn write(folder: &Path) -> Fallible {
 
 async fn read(folder: &Path) -> Fallible {
     let hosts = start(folder, 1..=3)?;
-    assert!(hosts.iter().all(|host| host.groups() == [0, 1, 3, 4].map(GroupId)));
-    let listener = ClientListenerConfig::default()
-        .open_on_host("127.0.0.1:0", &hosts[0], ClientAccess::default())
-        .await?;
+    assert!(
+        hosts
+            .iter()
+            .all(|host| host.groups() == [0, 1, 3, 4].map(GroupId))
+    );
+    let socket = TcpListener::bind("127.0.0.1:0").await?;
+    let listener =
+        ClientListenerConfig::default().serve_host(socket, &hosts[0], ClientAccess::default())?;
     let (address, mut running) = (listener.local_addr().to_string(), Vec::new());
     for (number, length) in [(0, 10), (1, 11), (3, 3), (4, 400_000)] {
         let (nodes, _) = group(&hosts, number).await?;
         listener.add_group(nodes[0].clone())?;
-        let client =
-            Client::<Length>::of_group("hosts", number, [(1_u64, &address)], ClientConfig::default());
+        let client = Client::<Length>::of_group(
+            "hosts",
+            number,
+            [(1_u64, &address)],
+            ClientConfig::default(),
+        );
         assert_eq!(client.execute(&"z".to_owned()).await?, length + 1);
         running.push(nodes);
     }
     let admin = AdminClient::remote("hosts", [&address], None);
     assert_eq!(admin.groups().await.remove(0).1?.len(), 4);
     assert_eq!(admin.in_group(3).members().await?.voters().len(), 3);
-    assert_eq!((greet(&address, 3).await?, greet(&address, 2).await?), (0, 1));
+    assert_eq!(
+        (greet(&address, 3).await?, greet(&address, 2).await?),
+        (0, 1)
+    );
     stop(hosts).await;
     Ok(())
 }
@@ -125,7 +143,9 @@ async fn read(folder: &Path) -> Fallible {
 /// Speaks `qrclnt03` byte for byte, without a secret. Returns 0 if it is accepted, 1 if refused.
 async fn greet(address: &str, group: u8) -> Fallible<u8> {
     let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(&[&b"qrclnt03\x05hosts"[..], &[group, 0, 0, 0], &[7; 16]].concat()).await?;
+    stream
+        .write_all(&[&b"qrclnt03\x05hosts"[..], &[group, 0, 0, 0], &[7; 16]].concat())
+        .await?;
     let mut challenge = [0; 17];
     stream.read_exact(&mut challenge).await?;
     assert_eq!(challenge[0], 2);
@@ -133,28 +153,12 @@ async fn greet(address: &str, group: u8) -> Fallible<u8> {
     Ok(stream.read_u8().await?)
 }
 
-/// Host 1 has only ever had group 0. Host 2 has started group 7 in its last segment.
-async fn single(folder: &Path) -> Fallible {
-    for id in 1..=2 {
-        let hosts = start(folder, id..=id)?;
-        let (nodes, client) = group(&hosts, 0).await?;
-        client.execute(&"x".repeat(100)).await?;
-        nodes[0].take_snapshot().await?;
-        if id == 2 {
-            group(&hosts, 7).await?;
-        }
-        stop(hosts).await;
-    }
-    Ok(())
-}
-
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", folder] => write(Path::new(folder)).await,
         ["read", folder] => read(Path::new(folder)).await,
-        ["single", folder] => single(Path::new(folder)).await,
         _ => {
             let folder = tempfile::tempdir()?;
             write(folder.path()).await?;

@@ -12,9 +12,10 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::local::LocalNetwork;
 use quorate::{
-    ApplyContext, FileLog, FileLogConfig, LocalNetwork, MultiPaxos, Node, NodeConfig, Raft, RecoveryMode,
-    StateMachine, snapshot_with_serde,
+    ApplyContext, FileLog, MultiPaxos, Node, NodeConfig, Raft, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,12 @@ struct Accounts(BTreeMap<String, u64>);
 
 impl Accounts {
     fn of(balances: &[(&str, u64)]) -> Self {
-        Self(balances.iter().map(|(name, balance)| (name.to_string(), *balance)).collect())
+        Self(
+            balances
+                .iter()
+                .map(|(name, balance)| (name.to_string(), *balance))
+                .collect(),
+        )
     }
 
     fn initial() -> Self {
@@ -55,15 +61,29 @@ struct Cluster<'a> {
 
 impl<'a> Cluster<'a> {
     fn new(directory: &'a str, engine: &'a str, case: &'a str) -> Self {
-        Self { directory: Path::new(directory), engine, case, network: LocalNetwork::new() }
+        Self {
+            directory: Path::new(directory),
+            engine,
+            case,
+            network: LocalNetwork::new(),
+        }
     }
 
     fn start(&self, id: u64, state: Accounts) -> Fallible<Node<Accounts>> {
-        let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+        let log = FileLogConfig::default()
+            .segment_bytes(64 << 10)
+            .confirmed(RecoveryMode::AcceptMoved);
         let config = NodeConfig::default();
         let builder = Node::builder("accounts", id, [1, 2, 3], state)
-            .config(if self.case == "manual" { config.snapshot_every_bytes(0) } else { config })
-            .storage(FileLog::open_with_config(self.directory.join(id.to_string()), log)?)
+            .config(if self.case == "manual" {
+                config.snapshot_every_bytes(0)
+            } else {
+                config
+            })
+            .storage(FileLog::open_with_config(
+                self.directory.join(id.to_string()),
+                log,
+            )?)
             .transport(self.network.transport(id));
         let builder = if id > 3 { builder.join() } else { builder };
         Ok(match self.engine {
@@ -93,7 +113,11 @@ impl<'a> Cluster<'a> {
     }
 
     async fn read(self) -> Fallible {
-        let given = if self.case == "manual" { Accounts::initial() } else { Accounts::default() };
+        let given = if self.case == "manual" {
+            Accounts::initial()
+        } else {
+            Accounts::default()
+        };
         let mut nodes = self.start_three(&given)?;
         assert_eq!(nodes[2].propose(("bob".to_owned(), 5)).await?, 505);
 
@@ -102,7 +126,11 @@ impl<'a> Cluster<'a> {
         nodes[0].promote(4).await?;
         let expected = Accounts::of(&[("alice", 707), ("bob", 505), ("carol", 3)]);
         for (id, node) in (1..).zip(&nodes) {
-            assert_eq!(node.read(Accounts::clone).await?, expected, "the state of node {id}");
+            assert_eq!(
+                node.read(Accounts::clone).await?,
+                expected,
+                "the state of node {id}"
+            );
         }
         for node in nodes {
             node.shutdown().await;
@@ -112,7 +140,7 @@ impl<'a> Cluster<'a> {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory, engine, case] => Cluster::new(directory, engine, case).write().await,

@@ -20,7 +20,8 @@ use quorate::outbox::Outbox;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, FileLog, Node, NodeConfig, NodeId, Raft, ReadLevel, StateMachine, snapshot_with_serde,
+    ApplyContext, FileLog, Node, NodeConfig, NodeId, Raft, ReadLevel, StateMachine,
+    snapshot_with_serde,
 };
 use quorate_testkit::conformance;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
@@ -57,7 +58,12 @@ impl Counters {
     }
 
     fn get(&self, name: &str) -> Fallible<u64> {
-        Ok(self.0.begin_read()?.open_table(COUNTERS)?.get(name)?.map_or(0, |count| count.value()))
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(COUNTERS)?
+            .get(name)?
+            .map_or(0, |count| count.value()))
     }
 
     fn insert(&self, counters: impl IntoIterator<Item = (String, u64)>) -> Fallible {
@@ -88,7 +94,8 @@ impl DiskStateMachine for Counters {
         transaction.set_durability(Durability::None)?;
         let records = batch.apply(|at, command| {
             let mut counters = transaction.open_table(COUNTERS)?;
-            let get = |name: &str| Fallible::Ok(counters.get(name)?.map_or(0, |count| count.value()));
+            let get =
+                |name: &str| Fallible::Ok(counters.get(name)?.map_or(0, |count| count.value()));
             let (name, count) = match &command {
                 Command::Add(name, amount) => (name.as_str(), get(name)? + amount),
                 Command::SetAlarm(after_ms) => ("alarm", at.time.0 + after_ms),
@@ -109,7 +116,12 @@ impl DiskStateMachine for Counters {
     }
 
     fn record(&self, key: u32) -> Fallible<Option<Vec<u8>>> {
-        Ok(self.0.begin_read()?.open_table(RECORDS)?.get(key)?.map(|value| value.value().to_vec()))
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(RECORDS)?
+            .get(key)?
+            .map(|value| value.value().to_vec()))
     }
 
     fn flush(&self) -> Fallible {
@@ -118,7 +130,9 @@ impl DiskStateMachine for Counters {
 
     fn export(&self) -> Fallible<Export> {
         let all = self.all()?;
-        Ok(Export::new(move |directory| Self::open(directory)?.insert(all)))
+        Ok(Export::new(move |directory| {
+            Self::open(directory)?.insert(all)
+        }))
     }
 
     fn next_timer(&self) -> Fallible<Option<(LogTime, Command)>> {
@@ -151,7 +165,10 @@ impl Outbox<Command> for Counters {
 
     fn pending(&self, count_max: usize) -> Fallible<Vec<(u64, String)>> {
         let rings = self.get("delivered")? + 1..=self.get("rings")?;
-        Ok(rings.take(count_max).map(|ring| (ring, format!("ring {ring}"))).collect())
+        Ok(rings
+            .take(count_max)
+            .map(|ring| (ring, format!("ring {ring}")))
+            .collect())
     }
 
     fn acknowledge(sequence: u64) -> Command {
@@ -168,7 +185,9 @@ impl StateMachine for InMemory {
     type Response = u64;
 
     fn apply(&mut self, _: ApplyContext, command: Command) -> u64 {
-        let Command::Add(name, amount) = command else { return 0 };
+        let Command::Add(name, amount) = command else {
+            return 0;
+        };
         let count = self.0.entry(name).or_default();
         *count += amount;
         *count
@@ -182,7 +201,9 @@ fn add(amount: u64) -> Command {
 }
 
 fn log(data: &Path) -> Fallible<FileLog> {
-    let config = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+    let config = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .confirmed(RecoveryMode::AcceptMoved);
     Ok(FileLog::open_with_config(data.join("log"), config)?)
 }
 
@@ -191,17 +212,29 @@ fn state(data: &Path) -> Fallible<OnDisk<Counters>> {
 }
 
 /// Starts a node of the cluster whose initial members are 1 to 3. Other nodes join.
-async fn start(network: &LocalNetwork, data: &Path, id: u64, state: OnDisk<Counters>) -> Fallible<Replica> {
+async fn start(
+    network: &LocalNetwork,
+    data: &Path,
+    id: u64,
+    state: OnDisk<Counters>,
+) -> Fallible<Replica> {
     let builder = Node::builder("counters", id, [1, 2, 3], state)
         .engine::<Raft>()
         .storage(log(data)?)
         .transport(network.transport(id))
         .config(NodeConfig::default().request_timeout(Duration::from_secs(60)));
-    Ok(if id > 3 { builder.join() } else { builder }.start_async().await?)
+    Ok(if id > 3 { builder.join() } else { builder }
+        .start_async()
+        .await?)
 }
 
 /// Starts the only member of a cluster, checks its count, and stops it.
-async fn expect_alone(cluster: &str, data: &Path, state: OnDisk<Counters>, visits: u64) -> Fallible {
+async fn expect_alone(
+    cluster: &str,
+    data: &Path,
+    state: OnDisk<Counters>,
+    visits: u64,
+) -> Fallible {
     let node = Node::builder(cluster, 1, [1], state)
         .engine::<Raft>()
         .storage(log(data)?)
@@ -212,7 +245,9 @@ async fn expect_alone(cluster: &str, data: &Path, state: OnDisk<Counters>, visit
     assert_eq!(node.propose(add(1)).await?, visits + 1, "{cluster}");
     if cluster.starts_with("restored") {
         let first = node.changes(ChangePosition::START).next().await;
-        assert!(matches!(first, Err(ChangeError::Compacted { wanted, first, .. }) if wanted < first));
+        assert!(
+            matches!(first, Err(ChangeError::Compacted { wanted, first, .. }) if wanted < first)
+        );
     }
     node.shutdown().await;
     Ok(())
@@ -229,8 +264,16 @@ async fn until(node: &Replica, name: &str, count: u64) -> Fallible {
 async fn add_once(node: &Replica, session: SessionId) -> Fallible<u64> {
     let mut command = BytesMut::new();
     add(10).encode(&mut command)?;
-    let operation = SessionOp::Command { session, sequence: 1, acknowledged: 0 };
-    match node.propose_in_session(operation, command.freeze()).await?.1 {
+    let operation = SessionOp::Command {
+        session,
+        sequence: 1,
+        acknowledged: 0,
+    };
+    match node
+        .propose_in_session(operation, command.freeze())
+        .await?
+        .1
+    {
         SessionAnswer::Answered(response) => Ok(u64::decode(response)?),
         other => Err(format!("the session has answered {other:?}").into()),
     }
@@ -257,7 +300,10 @@ async fn write_cluster(directory: &Path) -> Fallible {
     let SessionAnswer::Opened(session) = nodes[0].open_session(DAY_MS).await?.1 else {
         return Err("no session was opened".into());
     };
-    std::fs::write(directory.join("session"), serde_json::to_vec(&(session.index.0, session.offset))?)?;
+    std::fs::write(
+        directory.join("session"),
+        serde_json::to_vec(&(session.index.0, session.offset))?,
+    )?;
     assert_eq!(add_once(&nodes[0], session).await?, 110);
     nodes[1].propose(Command::SetAlarm(10)).await?;
     for node in &nodes {
@@ -302,15 +348,25 @@ async fn write(directory: &Path) -> Fallible {
     write_in_memory(&directory.join("earlier")).await?;
 
     let restored = NewMember::new("restored", NodeId(1), [], directory.join("restored/log"));
-    offline::restore_unchecked(open_backup(directory).await?, EngineKind::of::<Raft>(), &restored).await?;
+    offline::restore_unchecked(
+        open_backup(directory).await?,
+        EngineKind::of::<Raft>(),
+        &restored,
+    )
+    .await?;
 
     let survivor = Survivor::open(directory.join("1")).await?;
-    assert_eq!((survivor.cluster(), survivor.node(), survivor.is_copy()), ("counters", NodeId(1), false));
+    assert_eq!(
+        (survivor.cluster(), survivor.node(), survivor.is_copy()),
+        ("counters", NodeId(1), false)
+    );
     assert!(survivor.log().needs_database());
     let recovered = NewMember::new("recovered", NodeId(1), [], directory.join("recovered/log"));
     let database = DatabaseCopy::new(directory.join("1/state"), directory.join("recovered/state"));
     let store = survivor.log().store().to_string();
-    Ok(survivor.unsafe_bootstrap_deferred(&recovered, &store, Some(&database)).await?)
+    Ok(survivor
+        .unsafe_bootstrap_deferred(&recovered, &store, Some(&database))
+        .await?)
 }
 
 async fn read_cluster(directory: &Path) -> Fallible {
@@ -325,14 +381,27 @@ async fn read_cluster(directory: &Path) -> Fallible {
     for node in &nodes {
         until(node, "members", 4).await?;
         until(node, "rings", 2).await?;
-        assert_eq!(add_once(node, SessionId { index: Index(index), offset }).await?, 110);
+        assert_eq!(
+            add_once(
+                node,
+                SessionId {
+                    index: Index(index),
+                    offset
+                }
+            )
+            .await?,
+            110
+        );
         assert_eq!(node.read(|counters| counters.get("visits")).await??, 111);
     }
 
     let (sender, mut received) = tokio::sync::mpsc::channel(16);
     for node in nodes.clone() {
         let sender = sender.clone();
-        tokio::spawn(async move { node.deliver_outbox(|delivery| sender.send(delivery.event)).await });
+        tokio::spawn(async move {
+            node.deliver_outbox(|delivery| sender.send(delivery.event))
+                .await
+        });
     }
     assert_eq!(received.recv().await.as_deref(), Some("ring 1"));
     until(&nodes[3], "delivered", 2).await?;
@@ -347,7 +416,13 @@ async fn read(directory: &Path) -> Fallible {
     let data = directory.join("recovered-now");
     let member = NewMember::new("recovered-now", survivor.node(), [], data.join("log"));
     let store = survivor.log().store().to_string();
-    assert_eq!(survivor.unsafe_bootstrap(&member, &store, InMemory::default()).await?.0["visits"], 7);
+    assert_eq!(
+        survivor
+            .unsafe_bootstrap(&member, &store, InMemory::default())
+            .await?
+            .0["visits"],
+        7
+    );
     drop(survivor);
 
     read_cluster(directory).await?;
@@ -359,11 +434,20 @@ async fn read(directory: &Path) -> Fallible {
     let data = directory.join("restored-now");
     let member = NewMember::new("restored-now", NodeId(1), [], data.join("log"));
     let engine = offline::engine_named("raft").ok_or("no engine is named raft")?;
-    let restored = offline::restore(open_backup(directory).await?, engine, &member, state(&data)?).await?;
+    let restored = offline::restore(
+        open_backup(directory).await?,
+        engine,
+        &member,
+        state(&data)?,
+    )
+    .await?;
     expect_alone("restored-now", &data, restored, 110).await?;
     let other = NewMember::new("another", NodeId(1), [], data.join("log"));
     let refused = offline::restore_unchecked(open_backup(directory).await?, engine, &other).await;
-    assert!(matches!(refused, Err(OfflineError::Directory { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(OfflineError::Directory { .. })),
+        "{refused:?}"
+    );
     Ok(())
 }
 
@@ -373,7 +457,7 @@ fn conform() {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory] => write(Path::new(directory)).await,

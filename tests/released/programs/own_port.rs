@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate::admin::AdminClient;
 use quorate::client::{
-    ClientAccess, ClientCredentials, Extension, ExtensionClient, ExtensionRequest, Permission, Remote,
-    WaitingListener,
+    ClientAccess, ClientCredentials, Extension, ExtensionClient, ExtensionRequest, Permission,
+    Remote, WaitingListener,
 };
 use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig, RecoveryMode};
 use quorate::health::{Condition, Contact, ProblemKind, Severity};
@@ -21,8 +21,8 @@ use quorate::machine::Protobuf;
 use quorate::runtime::PlacementReason;
 use quorate::transport::{ByteStream, Dialer, Incoming, IncomingSender, Secret, TransportError};
 use quorate::{
-    ApplyContext, Client, ClientListener, Error, FileLog, Node, NodeConfig, NodeId, Queryable, Raft,
-    ReadLevel, StateMachine, Tcp, snapshot_with_serde,
+    ApplyContext, Client, ClientListener, Error, FileLog, Node, NodeConfig, NodeId, Queryable,
+    Raft, ReadLevel, StateMachine, Tcp, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +79,10 @@ struct Routes(Arc<Mutex<BTreeMap<String, IncomingSender>>>);
 impl Routes {
     fn add(&self, path: String) -> Incoming {
         let (sender, incoming) = Incoming::channel();
-        self.0.lock().expect("no user of the routes panics").insert(path, sender);
+        self.0
+            .lock()
+            .expect("no user of the routes panics")
+            .insert(path, sender);
         incoming
     }
 }
@@ -89,7 +92,10 @@ impl Dialer for Routes {
     async fn dial(&self, path: &str) -> io::Result<ByteStream> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let routes = self.0.lock().expect("no user of the routes panics");
-        routes.get(path).ok_or(io::ErrorKind::ConnectionRefused)?.send(far)?;
+        routes
+            .get(path)
+            .ok_or(io::ErrorKind::ConnectionRefused)?
+            .send(far)?;
         Ok(ByteStream::new(near))
     }
 
@@ -97,7 +103,9 @@ impl Dialer for Routes {
         if path.starts_with('/') {
             Ok(path.to_owned())
         } else {
-            Err(TransportError(format!("invalid address {path:?}: write an absolute path")))
+            Err(TransportError(format!(
+                "invalid address {path:?}: write an absolute path"
+            )))
         }
     }
 }
@@ -129,7 +137,10 @@ impl Extension for Greeter {
 }
 
 fn apples(count: u64) -> Protobuf<Order> {
-    Protobuf(Order { item: "apples".to_owned(), count })
+    Protobuf(Order {
+        item: "apples".to_owned(),
+        count,
+    })
 }
 
 fn paths(kind: &str) -> [(u64, String); 3] {
@@ -137,17 +148,27 @@ fn paths(kind: &str) -> [(u64, String); 3] {
 }
 
 fn credentials(routes: &Routes, secret: &str) -> Fallible<ClientCredentials> {
-    Ok(ClientCredentials::default().secret(Secret::new(secret)?).dialer(routes.clone()))
+    Ok(ClientCredentials::default()
+        .secret(Secret::new(secret)?)
+        .dialer(routes.clone()))
 }
 
 fn client(routes: &Routes, secret: &str, timeout: Duration) -> Fallible<Client<Orders>> {
-    let members = Remote::members_with_credentials(CLUSTER, paths("clients"), credentials(routes, secret)?);
-    Ok(Client::with_config(members, ClientConfig::default().request_timeout(timeout)))
+    let members =
+        Remote::members_with_credentials(CLUSTER, paths("clients"), credentials(routes, secret)?);
+    Ok(Client::with_config(
+        members,
+        ClientConfig::default().request_timeout(timeout),
+    ))
 }
 
 fn admin(routes: &Routes) -> Fallible<AdminClient> {
     let addresses = paths("clients").map(|(_, path)| path);
-    Ok(AdminClient::with_credentials(CLUSTER, addresses, credentials(routes, OPERATOR)?))
+    Ok(AdminClient::with_credentials(
+        CLUSTER,
+        addresses,
+        credentials(routes, OPERATOR)?,
+    ))
 }
 
 /// Starts members 1 to 3, and node 4, whose address is only in the log. Member 2 is to lead.
@@ -156,27 +177,34 @@ fn start(
     routes: &Routes,
     writers: &Secret,
 ) -> Fallible<Vec<(Node<Orders>, ClientListener)>> {
-    let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+    let log = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .confirmed(RecoveryMode::AcceptMoved);
     let access = ClientAccess::default()
         .secret(Permission::Write, writers.clone())
         .secret(Permission::Administer, Secret::new(OPERATOR)?);
     let mut all = Vec::new();
     for id in 1..=4_u64 {
-        let transport = Tcp::from_incoming(id, paths("members"), routes.add(format!("/members/{id}")))
-            .with_dialer(routes.clone())
-            .with_secret(Secret::new("known to the members of this check")?);
+        let transport =
+            Tcp::from_incoming(id, paths("members"), routes.add(format!("/members/{id}")))
+                .with_dialer(routes.clone())
+                .with_secret(Secret::new("known to the members of this check")?);
         let config = NodeConfig::default()
             .request_timeout(TIMEOUT)
             .zone(format!("zone-{id}"))
             .preferred_zone(Some("zone-2".into()));
         let builder = Node::builder(CLUSTER, id, [1, 2, 3], Orders::default())
             .engine::<Raft>()
-            .storage(FileLog::open_with_config(directory.join(id.to_string()), log)?)
+            .storage(FileLog::open_with_config(
+                directory.join(id.to_string()),
+                log,
+            )?)
             .transport(transport)
             .config(config);
         let node = if id == 4 { builder.join() } else { builder }.start()?;
         let incoming = routes.add(format!("/clients/{id}"));
-        let listener = ClientListenerConfig::default().serve(incoming, node.clone(), access.clone())?;
+        let listener =
+            ClientListenerConfig::default().serve(incoming, node.clone(), access.clone())?;
         listener.add_extension(Greeter);
         all.push((node, listener));
     }
@@ -191,27 +219,53 @@ async fn until(mut holds: impl AsyncFnMut() -> bool) {
 
 async fn check_health(node: &Node<Orders>, admin: &AdminClient) -> Fallible {
     let guard = node.add_health_check(|findings| {
-        let condition = Condition::warning(ProblemKind::Other, "the queue is long", "check the mail server");
+        let condition = Condition::warning(
+            ProblemKind::Other,
+            "the queue is long",
+            "check the mail server",
+        );
         findings.conditions.push(condition.subject("mail"));
     });
     let health = loop {
         let health = admin.health().await?;
-        if health.failures_tolerated() == Some(1) && health.members.iter().all(|it| it.report().is_some()) {
+        if health.failures_tolerated() == Some(1)
+            && health.members.iter().all(|it| it.report().is_some())
+        {
             break health;
         }
     };
-    assert_eq!((health.cluster.as_str(), health.cluster_id), (CLUSTER, node.cluster_id()));
+    assert_eq!(
+        (health.cluster.as_str(), health.cluster_id),
+        (CLUSTER, node.cluster_id())
+    );
     assert!(health.has_leader() && health.can_stop(NodeId(3)) && !health.is_voter(NodeId(4)));
     let member = health.member(NodeId(4)).ok_or("node 4 is no member")?;
-    assert_eq!((member.address.as_deref(), member.zone.as_deref()), (Some("/members/4"), Some("zone-4")));
+    assert_eq!(
+        (member.address.as_deref(), member.zone.as_deref()),
+        (Some("/members/4"), Some("zone-4"))
+    );
     assert!(matches!(&member.contact, Contact::Reported(report) if report.version.is_some()));
 
-    let problem = health.problems.iter().find(|it| it.subject == "mail").ok_or("the problem is missing")?;
-    assert_eq!((problem.kind.name(), problem.severity), ("other", Severity::Warning));
+    let problem = health
+        .problems
+        .iter()
+        .find(|it| it.subject == "mail")
+        .ok_or("the problem is missing")?;
+    assert_eq!(
+        (problem.kind.name(), problem.severity),
+        ("other", Severity::Warning)
+    );
     assert!(problem.cause.contains("queue is long") && problem.remedy.contains("the mail server"));
     assert_eq!(problem.node, Some(node.id()));
     drop(guard);
-    until(async || node.health().await.problems.iter().all(|it| it.subject != "mail")).await;
+    until(async || {
+        node.health()
+            .await
+            .problems
+            .iter()
+            .all(|it| it.subject != "mail")
+    })
+    .await;
     Ok(())
 }
 
@@ -224,40 +278,60 @@ async fn check_administration(node: &Node<Orders>, routes: &Routes) -> Fallible 
     let is_placed = |placement: Option<quorate::runtime::PlacementStatus>| {
         placement.is_some_and(|it| matches!(it.reason, Some(PlacementReason::Zone)))
     };
-    until(async || node.status().leader == Some(NodeId(2)) && is_placed(node.leader_placement())).await;
+    until(async || node.status().leader == Some(NodeId(2)) && is_placed(node.leader_placement()))
+        .await;
     until(async || is_placed(admin.leader_placements().await.remove(1).1.ok().flatten())).await;
     admin.noop_write(Bytes::from_static(&[0; 16])).await?;
     admin.noop_read().await?;
 
-    let greeter = ExtensionClient::<Greet>::new(CLUSTER, ["/clients/1"], credentials(routes, OPERATOR)?);
+    let greeter =
+        ExtensionClient::<Greet>::new(CLUSTER, ["/clients/1"], credentials(routes, OPERATOR)?);
     assert!(greeter.is_served().await?);
     assert_eq!(greeter.call(&Greet("Ada".to_owned())).await?, "hello, Ada");
 
     let incoming = routes.add("/waiting".to_owned());
-    let waiting =
-        WaitingListener::serve(incoming, CLUSTER, ClientAccess::default(), || "no seeds".to_owned())?;
+    let waiting = WaitingListener::serve(incoming, CLUSTER, ClientAccess::default(), || {
+        "no seeds".to_owned()
+    })?;
     let anonymous = ClientCredentials::default().dialer(routes.clone());
-    let refusal = AdminClient::with_credentials(CLUSTER, ["/waiting"], anonymous).members().await;
-    assert!(refusal.as_ref().is_err_and(|error| error.to_string().contains("no seeds")), "{refusal:?}");
+    let refusal = AdminClient::with_credentials(CLUSTER, ["/waiting"], anonymous)
+        .members()
+        .await;
+    assert!(
+        refusal
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("no seeds")),
+        "{refusal:?}"
+    );
     waiting.close().await;
     Ok(())
 }
 
 /// Orders 3 apples: with the old secret of the clients, during its rotation, and with the new secret.
 async fn rotate(routes: &Routes, file: &Path, writers: &Secret) -> Fallible {
-    let [old, new] = ["the old secret of the clients", "the new secret of the clients"];
-    for (content, used, accepted) in
-        [(old.to_owned(), old, 1), (format!("{old}\naccept: {new}"), new, 2), (new.to_owned(), new, 1)]
-    {
+    let [old, new] = [
+        "the old secret of the clients",
+        "the new secret of the clients",
+    ];
+    for (content, used, accepted) in [
+        (old.to_owned(), old, 1),
+        (format!("{old}\naccept: {new}"), new, 2),
+        (new.to_owned(), new, 1),
+    ] {
         std::fs::write(file, content)?;
         writers.reload()?;
         assert_eq!(writers.accepted_count(), accepted);
         client(routes, used, TIMEOUT)?.execute(&apples(1)).await?;
     }
-    let refused = client(routes, old, Duration::from_millis(300))?.execute(&apples(1)).await;
+    let refused = client(routes, old, Duration::from_millis(300))?
+        .execute(&apples(1))
+        .await;
     assert!(refused.is_err_and(|error| !error.was_applied()));
     let greeter = ExtensionClient::<Greet>::new(CLUSTER, ["/clients/1"], credentials(routes, new)?);
-    assert!(matches!(greeter.call(&Greet("Bob".to_owned())).await, Err(Error::Refused { .. })));
+    assert!(matches!(
+        greeter.call(&Greet("Bob".to_owned())).await,
+        Err(Error::Refused { .. })
+    ));
     Ok(())
 }
 
@@ -273,10 +347,21 @@ async fn write(directory: &Path) -> Fallible {
     node.add_learner(4, "/members/4").await?;
     rotate(&routes, secret.path(), &writers).await?;
     for (node, _) in &all {
-        assert_eq!(node.query(ReadLevel::Linearizable, Protobuf("apples".to_owned())).await?.0, 3);
+        assert_eq!(
+            node.query(ReadLevel::Linearizable, Protobuf("apples".to_owned()))
+                .await?
+                .0,
+            3
+        );
         node.take_snapshot().await?;
     }
-    assert_eq!(client(&routes, OPERATOR, TIMEOUT)?.execute(&apples(4)).await?.0, 7);
+    assert_eq!(
+        client(&routes, OPERATOR, TIMEOUT)?
+            .execute(&apples(4))
+            .await?
+            .0,
+        7
+    );
     check_administration(node, &routes).await?;
     for (node, _) in all {
         node.shutdown().await;
@@ -286,7 +371,11 @@ async fn write(directory: &Path) -> Fallible {
 
 async fn read(directory: &Path) -> Fallible {
     let routes = Routes::default();
-    let all = start(directory, &routes, &Secret::new("the secret of the clients")?)?;
+    let all = start(
+        directory,
+        &routes,
+        &Secret::new("the secret of the clients")?,
+    )?;
     let client = client(&routes, OPERATOR, TIMEOUT)?;
     assert_eq!(client.query(&Protobuf("apples".to_owned())).await?.0, 7);
     assert_eq!(client.execute(&apples(1)).await?.0, 8);
@@ -302,7 +391,7 @@ async fn read(directory: &Path) -> Fallible {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory] => write(Path::new(directory)).await,

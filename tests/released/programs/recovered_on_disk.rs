@@ -4,9 +4,11 @@
 use std::io::Cursor;
 use std::path::Path;
 
+use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
 use quorate::host::SharedFileLog;
-use quorate::{FileLogConfig, Host, LocalNetwork, NodeConfig, NodeId, Raft, RecoveryMode};
+use quorate::local::LocalNetwork;
+use quorate::{Host, NodeConfig, NodeId, Raft};
 use quorate_partitions::{DiskPartition, Key, KeyRange, Page, Partitions};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
@@ -64,7 +66,12 @@ impl DiskStateMachine for Stock {
     }
 
     fn record(&self, key: u32) -> Fallible<Option<Vec<u8>>> {
-        Ok(self.0.begin_read()?.open_table(RECORDS)?.get(key)?.map(|value| value.value().to_vec()))
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(RECORDS)?
+            .get(key)?
+            .map(|value| value.value().to_vec()))
     }
 
     fn flush(&self) -> Fallible {
@@ -78,7 +85,9 @@ impl DiskStateMachine for Stock {
             let transaction = copy.0.begin_write()?;
             for row in view.iter()? {
                 let (item, count) = row?;
-                transaction.open_table(COUNTS)?.insert(item.value(), count.value())?;
+                transaction
+                    .open_table(COUNTS)?
+                    .insert(item.value(), count.value())?;
             }
             Ok(transaction.commit()?)
         }))
@@ -90,13 +99,26 @@ impl DiskQueryable for Stock {
     type Answer = Option<u64>;
 
     fn query(&self, item: Key) -> Option<u64> {
-        Some(self.0.begin_read().ok()?.open_table(COUNTS).ok()?.get(item.as_ref()).ok()??.value())
+        Some(
+            self.0
+                .begin_read()
+                .ok()?
+                .open_table(COUNTS)
+                .ok()?
+                .get(item.as_ref())
+                .ok()??
+                .value(),
+        )
     }
 }
 
 impl DiskPartition for Stock {
     fn keys(command: &Command) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
-        if let Command::Increment(item) = command { Some(item) } else { None }
+        if let Command::Increment(item) = command {
+            Some(item)
+        } else {
+            None
+        }
     }
 
     fn query_keys(item: &Key) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
@@ -107,9 +129,17 @@ impl DiskPartition for Stock {
     fn copy_range(&self, range: &KeyRange, _: usize) -> Fallible<Option<Page<Command>>> {
         let counts = self.0.begin_read()?.open_table(COUNTS)?;
         let mut rows = counts.range(range.as_bounds())?;
-        let Some((item, count)) = rows.next().transpose()? else { return Ok(None) };
-        let next = rows.next().transpose()?.map(|(item, _)| item.value().into());
-        Ok(Some(Page { command: Command::Insert(item.value().into(), count.value()), next }))
+        let Some((item, count)) = rows.next().transpose()? else {
+            return Ok(None);
+        };
+        let next = rows
+            .next()
+            .transpose()?
+            .map(|(item, _)| item.value().into());
+        Ok(Some(Page {
+            command: Command::Insert(item.value().into(), count.value()),
+            next,
+        }))
     }
 
     fn delete_range(range: KeyRange) -> Command {
@@ -119,7 +149,9 @@ impl DiskPartition for Stock {
 
 /// Starts these hosts. Hosts 1 to 3 bootstrap the cluster. Host 3 takes no snapshots of its partitions.
 fn start(directory: &Path, ids: &[u64]) -> Fallible<Vec<Running>> {
-    let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+    let log = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .confirmed(RecoveryMode::AcceptMoved);
     let (network, mut all) = (LocalNetwork::new(), Vec::new());
     for &id in ids {
         let data = directory.join(id.to_string());
@@ -130,8 +162,12 @@ fn start(directory: &Path, ids: &[u64]) -> Fallible<Vec<Running>> {
             .engine::<Raft>()
             .start()?;
         let builder = Partitions::open_on_disk(&host, data.join("state"), Stock::open)?;
-        let partitions =
-            if id > 3 { builder.join() } else { builder.hosts(1..=3).by_range(["g"]) }.start()?;
+        let partitions = if id > 3 {
+            builder.join()
+        } else {
+            builder.hosts(1..=3).by_range(["g"])
+        }
+        .start()?;
         all.push((host, partitions));
     }
     Ok(all)
@@ -156,7 +192,11 @@ async fn expect(all: &[Running], count: u64) -> Fallible {
     for (_, partitions) in all {
         partitions.caught_up().await?;
         for item in ITEMS {
-            assert_eq!(partitions.query_stale(item.into()).await?, Some(count), "{item}");
+            assert_eq!(
+                partitions.query_stale(item.into()).await?,
+                Some(count),
+                "{item}"
+            );
         }
     }
     Ok(())
@@ -174,7 +214,9 @@ async fn write(directory: &Path) -> Fallible {
     expect(&all, 2).await?;
     stop(all).await;
 
-    ["1", "2"].iter().try_for_each(|lost| std::fs::remove_dir_all(directory.join(lost)))?;
+    ["1", "2"]
+        .iter()
+        .try_for_each(|lost| std::fs::remove_dir_all(directory.join(lost)))?;
     let all = start(directory, &[3, 4, 5])?;
     let partitions = &all[0].1;
     let plan = partitions.plan_recovery([1, 2]).await?;
@@ -194,11 +236,28 @@ async fn read(directory: &Path) -> Fallible {
     expect(&all, 3).await?;
     for (_, partitions) in &all {
         let map = partitions.current_map().await?;
-        let ranges: Vec<_> = map.partitions().iter().filter_map(|it| it.span.range().cloned()).collect();
-        assert_eq!(ranges, [KeyRange::new("", "g"), KeyRange::new("g", "p"), KeyRange::starting_at("p")]);
+        let ranges: Vec<_> = map
+            .partitions()
+            .iter()
+            .filter_map(|it| it.span.range().cloned())
+            .collect();
+        assert_eq!(
+            ranges,
+            [
+                KeyRange::new("", "g"),
+                KeyRange::new("g", "p"),
+                KeyRange::starting_at("p")
+            ]
+        );
         assert_eq!(map.hosts().collect::<Vec<_>>(), [3, 4, 5].map(NodeId));
-        assert!(map.epoch() > 1_000_000_000_000 && map.is_settled() && !map.is_recovering(), "{map}");
-        assert!(map.partitions().iter().all(|it| it.group.0 >= 2_000_000), "{map}");
+        assert!(
+            map.epoch() > 1_000_000_000_000 && map.is_settled() && !map.is_recovering(),
+            "{map}"
+        );
+        assert!(
+            map.partitions().iter().all(|it| it.group.0 >= 2_000_000),
+            "{map}"
+        );
     }
     all[1].1.split("t").await?;
     deliver(&all[2].1).await?;
@@ -207,7 +266,10 @@ async fn read(directory: &Path) -> Fallible {
 
     let all = start(&directory.join("restored"), &[1, 2, 3])?;
     all[0].1.ready().await?;
-    let summary = all[0].1.restore(Cursor::new(std::fs::read(directory.join("backup"))?)).await?;
+    let summary = all[0]
+        .1
+        .restore(Cursor::new(std::fs::read(directory.join("backup"))?))
+        .await?;
     assert_eq!(summary.spans.len(), 3);
     expect(&all, 1).await?;
     stop(all).await;
@@ -215,7 +277,7 @@ async fn read(directory: &Path) -> Fallible {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory] => write(Path::new(directory)).await,

@@ -18,8 +18,8 @@ use quorate::{
 };
 use quorate_partitions::backup::Summary;
 use quorate_partitions::{
-    ClientPolicy, Error, GroupHealth, HostState, Key, KeyRange, Partition, Partitions, PartitionsAdmin,
-    PartitionsConfig, PlannerConfig, RemoteConfig, RemotePartitions, ReplicaRole,
+    ClientPolicy, Error, GroupHealth, HostState, Key, KeyRange, Partition, Partitions,
+    PartitionsAdmin, PartitionsConfig, PlannerConfig, RemoteConfig, RemotePartitions, ReplicaRole,
 };
 use serde::{Deserialize, Serialize};
 
@@ -88,7 +88,11 @@ struct Policy;
 
 impl ClientPolicy<Stock> for Policy {
     fn permission(&self, (_, amount): &(Key, u64)) -> Permission {
-        if *amount == 0 { Permission::Administer } else { Permission::Write }
+        if *amount == 0 {
+            Permission::Administer
+        } else {
+            Permission::Write
+        }
     }
 
     fn rewrite(&self, (item, amount): (Key, u64), _granted: Permission) -> (Key, u64) {
@@ -108,7 +112,9 @@ struct Running {
 
 /// Starts three hosts, whose planner splits a range with more than three items. Host 3 takes no snapshots.
 async fn start(directory: &Path) -> Fallible<Vec<Running>> {
-    let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+    let log = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .confirmed(RecoveryMode::AcceptMoved);
     let planner = PlannerConfig::default()
         .balance_leaders(false)
         .split_ranges(true)
@@ -121,7 +127,10 @@ async fn start(directory: &Path) -> Fallible<Vec<Running>> {
     let mut all = Vec::new();
     for id in 1..=3_u64 {
         let host = Host::builder("shop", id)
-            .storage(SharedFileLog::open_with_config(directory.join(id.to_string()), log)?)
+            .storage(SharedFileLog::open_with_config(
+                directory.join(id.to_string()),
+                log,
+            )?)
             .transport(network.transport(id))
             .group_config(NodeConfig::default().snapshot_every_entries(if id == 3 { 0 } else { 4 }))
             .engine::<Raft>()
@@ -130,12 +139,20 @@ async fn start(directory: &Path) -> Fallible<Vec<Running>> {
             .hosts(1..=3)
             .zones([(1, "a"), (2, "b"), (3, "c")])
             .by_range([""])
-            .config(PartitionsConfig::default().request_deadline(TIMEOUT).planner(planner.clone()))
+            .config(
+                PartitionsConfig::default()
+                    .request_deadline(TIMEOUT)
+                    .planner(planner.clone()),
+            )
             .start()?;
-        let listener =
-            ClientListenerConfig::default().open_on_host("127.0.0.1:0", &host, access.clone()).await?;
+        let socket = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let listener = ClientListenerConfig::default().serve_host(socket, &host, access.clone())?;
         partitions.serve_with(&listener, Policy)?;
-        all.push(Running { host, partitions, listener });
+        all.push(Running {
+            host,
+            partitions,
+            listener,
+        });
     }
     for running in &all {
         running.partitions.caught_up().await?;
@@ -144,7 +161,10 @@ async fn start(directory: &Path) -> Fallible<Vec<Running>> {
 }
 
 async fn stop(all: Vec<Running>) {
-    for Running { host, partitions, .. } in all {
+    for Running {
+        host, partitions, ..
+    } in all
+    {
         partitions.shutdown().await;
         host.shutdown().await;
     }
@@ -158,7 +178,10 @@ async fn connect(all: &[Running]) -> Fallible<(RemotePartitions<Stock>, Partitio
         .refresh_interval(Duration::from_millis(100));
     let builder = RemotePartitions::builder("shop", [&address]).credentials(Secret::new(SERVICE)?);
     let operator = ClientCredentials::default().secret(Secret::new(OPERATOR)?);
-    Ok((builder.config(config).connect().await?, PartitionsAdmin::remote("shop", [address], operator)))
+    Ok((
+        builder.config(config).connect().await?,
+        PartitionsAdmin::remote("shop", [address], operator),
+    ))
 }
 
 async fn deliver(remote: &RemotePartitions<Stock>, expected: u64) -> Fallible {
@@ -172,18 +195,35 @@ async fn deliver(remote: &RemotePartitions<Stock>, expected: u64) -> Fallible {
 async fn check_report(admin: &PartitionsAdmin) -> Fallible {
     let report = loop {
         let report = admin.report().await?;
-        let is_healthy = report.groups().all(|group| group.health == GroupHealth::Healthy);
-        let has_sizes = report.partitions.iter().all(|it| it.bytes == Some(2 * ITEM_BYTES));
+        let is_healthy = report
+            .groups()
+            .all(|group| group.health == GroupHealth::Healthy);
+        let has_sizes = report
+            .partitions
+            .iter()
+            .all(|it| it.bytes == Some(2 * ITEM_BYTES));
         if report.partitions.len() == 2 && is_healthy && has_sizes && report.problems().is_empty() {
             break report;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     let host = report.host(NodeId(2)).ok_or("host 2 is missing")?;
-    assert_eq!((host.state, host.zone.as_deref(), host.is_draining), (HostState::Up, Some("b"), false));
+    assert_eq!(
+        (host.state, host.zone.as_deref(), host.is_draining),
+        (HostState::Up, Some("b"), false)
+    );
     let upper = &report.partitions[1];
-    assert_eq!((upper.span.range(), upper.stuck_locks), (Some(&KeyRange::starting_at("pears")), 0));
-    assert!(upper.group.replicas.iter().any(|it| it.role == ReplicaRole::Leader && it.is_voter));
+    assert_eq!(
+        (upper.span.range(), upper.stuck_locks),
+        (Some(&KeyRange::starting_at("pears")), 0)
+    );
+    assert!(
+        upper
+            .group
+            .replicas
+            .iter()
+            .any(|it| it.role == ReplicaRole::Leader && it.is_voter)
+    );
     assert_eq!((report.reporter, upper.group.copies), (NodeId(1), 3));
     Ok(())
 }
@@ -191,19 +231,29 @@ async fn check_report(admin: &PartitionsAdmin) -> Fallible {
 async fn write(directory: &Path) -> Fallible {
     let all = start(directory).await?;
     let (remote, admin) = connect(&all).await?;
-    assert_eq!((remote.permission(), &remote.settings()[..]), (Permission::Write, &b"one at a time"[..]));
+    assert_eq!(
+        (remote.permission(), &remote.settings()[..]),
+        (Permission::Write, &b"one at a time"[..])
+    );
     assert!(admin.is_partitioned().await? && !admin.is_table().await?);
     deliver(&remote, 1).await?;
     check_report(&admin).await?;
     all[0].partitions.settled().await?;
-    assert!(matches!(remote.propose(("kiwis".into(), 0)).await, Err(Error::Refused { .. })));
+    assert!(matches!(
+        remote.propose(("kiwis".into(), 0)).await,
+        Err(Error::Refused { .. })
+    ));
 
     let mut backup = Vec::new();
     assert_eq!(admin.backup(&mut backup).await?.spans.len(), 2);
     std::fs::write(directory.join("backup"), backup)?;
     deliver(&remote, 2).await?;
 
-    let group = admin.current_map().await?.group_of(b"kiwis").ok_or("no group")?;
+    let group = admin
+        .current_map()
+        .await?
+        .group_of(b"kiwis")
+        .ok_or("no group")?;
     all[0].partitions.transfer_leader(group, 3).await?;
     let report = all[2].partitions.report().await?;
     assert_eq!(report.partitions[0].group.id, group);
@@ -223,13 +273,23 @@ async fn read(directory: &Path) -> Fallible {
     assert_eq!(remote.propose(("pears".into(), 1)).await?, 3);
     for running in &all {
         running.partitions.caught_up().await?;
-        assert_eq!(running.partitions.query_stale(Some("kiwis".into())).await?, 3);
+        assert_eq!(
+            running.partitions.query_stale(Some("kiwis".into())).await?,
+            3
+        );
     }
     stop(all).await;
 
     let backup = std::fs::read(directory.join("backup"))?;
     let summary = Summary::verify(&backup[..]).await?;
-    assert_eq!((summary.cluster.as_str(), summary.is_table(), summary.spans.len()), ("shop", false, 2));
+    assert_eq!(
+        (
+            summary.cluster.as_str(),
+            summary.is_table(),
+            summary.spans.len()
+        ),
+        ("shop", false, 2)
+    );
     assert!(Summary::verify(&backup[..backup.len() - 1]).await.is_err());
     let all = start(&directory.join("restored")).await?;
     all[0].partitions.restore(Cursor::new(backup)).await?;
@@ -241,7 +301,7 @@ async fn read(directory: &Path) -> Fallible {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory] => write(Path::new(directory)).await,

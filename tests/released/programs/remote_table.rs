@@ -31,14 +31,22 @@ struct Running {
 }
 
 /// Starts `count` hosts, of which at most three are initial hosts.
-async fn start(directory: &Path, count: u64, secret: &Secret, config: TableConfig) -> Fallible<Vec<Running>> {
+async fn start(
+    directory: &Path,
+    count: u64,
+    secret: &Secret,
+    config: TableConfig,
+) -> Fallible<Vec<Running>> {
     let log = FileLogConfig::default().segment_bytes(256 << 10);
     let planner = PlannerConfig::default().balance_leaders(false);
     let network = LocalNetwork::new();
     let mut all = Vec::new();
     for id in 1..=count {
         let host = Host::builder("bank", id)
-            .storage(SharedFileLog::open_with_config(directory.join(id.to_string()), log)?)
+            .storage(SharedFileLog::open_with_config(
+                directory.join(id.to_string()),
+                log,
+            )?)
             .transport(network.transport(id))
             .group_config(NodeConfig::default().zone(format!("zone-{id}")))
             .engine::<Raft>()
@@ -49,10 +57,16 @@ async fn start(directory: &Path, count: u64, secret: &Secret, config: TableConfi
             .by_range(["m"])
             .config(PartitionsConfig::default().planner(planner.clone()));
         let partitions = if id > 3 { builder.join() } else { builder }.start()?;
-        let table = Table::with_config(partitions.clone(), config.clone().request_deadline(TIMEOUT))?;
+        let table =
+            Table::with_config(partitions.clone(), config.clone().request_deadline(TIMEOUT))?;
         let access = ClientAccess::default().secret(Permission::Administer, secret.clone());
         let listener = table.listen(ANY_PORT, access).await?;
-        all.push(Running { host, partitions, table, listener });
+        all.push(Running {
+            host,
+            partitions,
+            table,
+            listener,
+        });
     }
     all[0].partitions.ready().await?;
     Ok(all)
@@ -68,7 +82,9 @@ async fn serve(directory: &Path) -> Fallible {
     let all = start(&directory.join("bank"), 5, &secret, TableConfig::default()).await?;
     let empty = start(&directory.join("empty"), 1, &secret, TableConfig::default()).await?;
     all[0].table.transact(open_accounts).await?;
-    let page = StatusPageConfig::default().open_for_partitions(ANY_PORT, &all[0].partitions).await?;
+    let page = StatusPageConfig::default()
+        .open_for_partitions(ANY_PORT, &all[0].partitions)
+        .await?;
     let ports = json!({
         "endpoints": [all[0].listener.local_addr()],
         "empty": empty[0].listener.local_addr(),
@@ -83,14 +99,19 @@ async fn serve(directory: &Path) -> Fallible {
         println!("{id}");
     }
     for running in [&all[0], &empty[0]] {
-        assert_eq!(running.table.read(["zoe"]).await?.get::<u64>("zoe")?, Some(30));
+        assert_eq!(
+            running.table.read(["zoe"]).await?.get::<u64>("zoe")?,
+            Some(30)
+        );
     }
     Ok(())
 }
 
 async fn remote_client(directory: &Path) -> Fallible {
     let secret = Secret::new("known to the clients of this check")?;
-    let config = TableConfig::default().host_retention_bytes_max(1 << 20).host_data_bytes_max(Some(64 << 10));
+    let config = TableConfig::default()
+        .host_retention_bytes_max(1 << 20)
+        .host_data_bytes_max(Some(64 << 10));
     let all = start(directory, 1, &secret, config).await?;
     let partitions = RemotePartitions::builder("bank", [all[0].listener.local_addr().to_string()])
         .credentials(secret)
@@ -114,7 +135,10 @@ async fn remote_client(directory: &Path) -> Fallible {
         assert_eq!(table.transact_as(&name, pay_interest).await?, 2);
     }
     assert!("no name".parse::<TransactionName>().is_err());
-    for (mut scan, expected) in [(hold.scan(), [70, 30]), (table.scan(KeyRange::all()).await?, [71, 31])] {
+    for (mut scan, expected) in [
+        (hold.scan(), [70, 30]),
+        (table.scan(KeyRange::all()).await?, [71, 31]),
+    ] {
         let mut balances = Vec::new();
         while let Some(page) = scan.next_page().await? {
             for account in page {
@@ -126,12 +150,18 @@ async fn remote_client(directory: &Path) -> Fallible {
     hold.release().await;
 
     let locks = table.locks().await?;
-    assert!(locks.locks.iter().all(|lock| !lock.is_stale) && locks.unreachable.is_empty(), "{locks:?}");
+    assert!(
+        locks.locks.iter().all(|lock| !lock.is_stale) && locks.unreachable.is_empty(),
+        "{locks:?}"
+    );
     let plan = table.plan_lock_resolution(&[]).await?;
     assert!(table.resolve_locks(&plan).await? <= plan.locks.len() && !plan.is_truncated);
 
     for number in 0..1000 {
-        match table.transact(async |t| t.put(format!("large/{number}"), "x".repeat(16 << 10))).await {
+        match table
+            .transact(async |t| t.put(format!("large/{number}"), "x".repeat(16 << 10)))
+            .await
+        {
             Ok(()) => tokio::time::sleep(Duration::from_millis(50)).await,
             Err(Error::Full { .. }) => return Ok(()),
             Err(error) => return Err(error.into()),
@@ -141,7 +171,7 @@ async fn remote_client(directory: &Path) -> Fallible {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["serve", directory] => serve(Path::new(directory)).await,

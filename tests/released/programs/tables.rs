@@ -6,8 +6,10 @@ use std::io::Cursor;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::host::SharedFileLog;
-use quorate::{FileLogConfig, Host, LocalNetwork, NodeConfig, Raft, RecoveryMode};
+use quorate::local::LocalNetwork;
+use quorate::{Host, NodeConfig, Raft};
 use quorate_partitions::{KeyRange, Partitions, Span};
 use quorate_transactions::{Error, HybridTime, Scan, Table, TableConfig, Tablet, Transaction};
 
@@ -23,8 +25,14 @@ struct Cluster {
 }
 
 /// Starts 3 hosts. The history is short, so only a hold keeps an old version. A ticket stays in its queue for `lock_timeout`.
-async fn start(directory: &Path, snapshot_every_entries: u64, lock_timeout: Duration) -> Fallible<Cluster> {
-    let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+async fn start(
+    directory: &Path,
+    snapshot_every_entries: u64,
+    lock_timeout: Duration,
+) -> Fallible<Cluster> {
+    let log = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .confirmed(RecoveryMode::AcceptMoved);
     let config = TableConfig::default()
         .request_deadline(HOUR)
         .lock_timeout(lock_timeout)
@@ -33,12 +41,20 @@ async fn start(directory: &Path, snapshot_every_entries: u64, lock_timeout: Dura
     let (network, mut hosts, mut all) = (LocalNetwork::new(), Vec::new(), Vec::new());
     for id in 1..=3_u64 {
         let host = Host::builder("shop", id)
-            .storage(SharedFileLog::open_with_config(directory.join(id.to_string()), log)?)
+            .storage(SharedFileLog::open_with_config(
+                directory.join(id.to_string()),
+                log,
+            )?)
             .transport(network.transport(id))
             .group_config(NodeConfig::default().snapshot_every_entries(snapshot_every_entries))
             .engine::<Raft>()
             .start()?;
-        all.push(Partitions::<Tablet>::open(&host).hosts([1, 2, 3]).by_range(["item/m"]).start()?);
+        all.push(
+            Partitions::<Tablet>::open(&host)
+                .hosts([1, 2, 3])
+                .by_range(["item/m"])
+                .start()?,
+        );
         hosts.push(host);
     }
     let mut tables = Vec::new();
@@ -81,10 +97,16 @@ async fn restock(transaction: &mut Transaction) -> Result<(), Error> {
 /// Stops the hosts while a hold keeps the items, and while a transaction has its turn on a contended key.
 async fn write_round(Cluster { hosts, tables }: Cluster, round: u64) -> Fallible {
     let hold = tables[0].hold(items()).await?;
-    tables[0].transact(async |t| t.put(format!("held/{round}"), hold.timestamp())).await?;
+    tables[0]
+        .transact(async |t| t.put(format!("held/{round}"), hold.timestamp()))
+        .await?;
     tables[1].transact(restock).await?;
 
-    let (key, runs, has_turn) = (format!("contended/{round}"), Cell::new(0_u64), tokio::sync::Notify::new());
+    let (key, runs, has_turn) = (
+        format!("contended/{round}"),
+        Cell::new(0_u64),
+        tokio::sync::Notify::new(),
+    );
     let contend = async |transaction: &mut Transaction| {
         transaction.get::<u64>(&key).await?;
         runs.set(runs.get() + 1);
@@ -92,7 +114,9 @@ async fn write_round(Cluster { hosts, tables }: Cluster, round: u64) -> Fallible
             has_turn.notify_one();
             std::future::pending::<()>().await;
         }
-        tables[2].transact(async |t| t.put(&key, runs.get())).await?;
+        tables[2]
+            .transact(async |t| t.put(&key, runs.get()))
+            .await?;
         transaction.put(&key, 0_u64)
     };
     let finish = async {
@@ -117,7 +141,11 @@ async fn write(directory: &Path) -> Fallible {
     let load = cluster.tables[0].bulk_load(7);
     load.begin(cluster.tables[0].now()).await?;
     // The encoding of a `u8` is that byte.
-    load.write([("item/apples".into(), vec![10].into()), ("item/pears".into(), vec![20].into())]).await?;
+    load.write([
+        ("item/apples".into(), vec![10].into()),
+        ("item/pears".into(), vec![20].into()),
+    ])
+    .await?;
     load.finish().await?;
     write_round(cluster, ROUNDS[0]).await?;
 
@@ -134,10 +162,16 @@ async fn read(directory: &Path) -> Fallible {
     }
     for (round, expected) in ROUNDS.into_iter().zip([[10, 20], [11, 21]]) {
         let key = format!("held/{round}");
-        let held: HybridTime = tables[0].read([&key]).await?.get(&key)?.ok_or("no timestamp")?;
+        let held: HybridTime = tables[0]
+            .read([&key])
+            .await?
+            .get(&key)?
+            .ok_or("no timestamp")?;
         assert_eq!(counts(tables[0].scan_at(held, items())).await?, expected);
     }
-    let status = tables[0].tablet_status(&Span::Range(KeyRange::new("", "item/m"))).await?;
+    let status = tables[0]
+        .tablet_status(&Span::Range(KeyRange::new("", "item/m")))
+        .await?;
     assert!(status.held_bytes > 0 && status.queued == 2, "{status:?}");
     stop(&hosts).await;
 
@@ -155,7 +189,9 @@ async fn read(directory: &Path) -> Fallible {
     stop(&hosts).await;
 
     let Cluster { hosts, tables } = start(&directory.join("restored"), 0, HOUR / 2).await?;
-    let summary = tables[0].restore(Cursor::new(std::fs::read(directory.join("backup"))?)).await?;
+    let summary = tables[0]
+        .restore(Cursor::new(std::fs::read(directory.join("backup"))?))
+        .await?;
     assert_eq!((summary.is_table(), summary.keys), (true, Some(6)));
     assert_eq!(counts(tables[1].scan(items()).await?).await?, [11, 21]);
     stop(&hosts).await;
@@ -163,7 +199,7 @@ async fn read(directory: &Path) -> Fallible {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory] => write(Path::new(directory)).await,

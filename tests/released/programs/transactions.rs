@@ -5,13 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::{
-    FileLogConfig, FileLogs, Host, LocalNetwork, LogTime, NodeConfig, Raft, RecoveryMode, SystemClock,
-};
+use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::host::SharedFileLog;
+use quorate::local::LocalNetwork;
+use quorate::machine::LogTime;
+use quorate::transport::SystemClock;
+use quorate::{Host, NodeConfig, Raft};
 use quorate_partitions::Partitions;
 use quorate_transactions::time::{BoundedClock, ClockAhead, HybridClock, IntervalClock};
 use quorate_transactions::{
-    Error, HybridTime, KEY_BYTES_MAX, Table, TableConfig, Tablet, Transaction, TransactionName, View,
+    Error, HybridTime, KEY_BYTES_MAX, Table, TableConfig, Tablet, Transaction, TransactionName,
+    View,
 };
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +38,9 @@ struct Saved {
 }
 
 fn start(directory: &Path) -> Fallible<(Vec<Host<Raft>>, Vec<Table>)> {
-    let log = FileLogConfig::default().segment_bytes(64 << 10).confirmed(RecoveryMode::AcceptMoved);
+    let log = FileLogConfig::default()
+        .segment_bytes(64 << 10)
+        .confirmed(RecoveryMode::AcceptMoved);
     let config = TableConfig::default()
         .request_deadline(Duration::from_secs(60))
         .lock_timeout(Duration::from_secs(2))
@@ -47,12 +53,18 @@ fn start(directory: &Path) -> Fallible<(Vec<Host<Raft>>, Vec<Table>)> {
     let (network, mut hosts, mut tables) = (LocalNetwork::new(), Vec::new(), Vec::new());
     for id in 1..=3_u64 {
         let host = Host::builder("bank", id)
-            .storage(FileLogs::open_with_config(directory.join(id.to_string()), log)?)
+            .storage(SharedFileLog::open_with_config(
+                directory.join(id.to_string()),
+                log,
+            )?)
             .transport(network.transport(id))
             .group_config(NodeConfig::default().snapshot_every_entries(16))
             .engine::<Raft>()
             .start()?;
-        let partitions = Partitions::<Tablet>::open(&host).hosts([1, 2, 3]).by_range(["m"]).start()?;
+        let partitions = Partitions::<Tablet>::open(&host)
+            .hosts([1, 2, 3])
+            .by_range(["m"])
+            .start()?;
         tables.push(Table::with_config(partitions, config.clone())?);
         hosts.push(host);
     }
@@ -69,7 +81,10 @@ async fn stop(hosts: Vec<Host<Raft>>) {
 async fn transfer(transaction: &mut Transaction, amount: u64) -> Result<Receipt, Error> {
     let alice: u64 = transaction.get("alice").await?.unwrap_or(1000);
     let zoe: u64 = transaction.get("zoe").await?.unwrap_or(0);
-    let receipt = Receipt { amount, note: Some("rent".to_owned()) };
+    let receipt = Receipt {
+        amount,
+        note: Some("rent".to_owned()),
+    };
     transaction.put("alice", alice - amount)?;
     transaction.put("zoe", zoe + amount)?;
     transaction.put("receipt", receipt.clone())?;
@@ -84,15 +99,23 @@ async fn write(directory: &Path) -> Fallible {
     let (hosts, tables) = start(directory)?;
     tables[0].transact(async |t| t.put("deleted", true)).await?;
     let in_snapshot = tables[0].name("alice");
-    tables[0].transact_as(&in_snapshot, async |t| transfer(t, 100).await).await?;
+    tables[0]
+        .transact_as(&in_snapshot, async |t| transfer(t, 100).await)
+        .await?;
     let after_first_transfer = tables[0].read(["alice", "zoe"]).await?.moment();
     tables[0].transact(async |t| t.delete("deleted")).await?;
     for table in tables.iter().cycle().take(20) {
         table.transact(async |t| transfer(t, 1).await).await?;
     }
     let in_log = tables[1].name("zoe");
-    tables[1].transact_as(&in_log, async |t| transfer(t, 30).await).await?;
-    let saved = Saved { in_snapshot, in_log, after_first_transfer };
+    tables[1]
+        .transact_as(&in_log, async |t| transfer(t, 30).await)
+        .await?;
+    let saved = Saved {
+        in_snapshot,
+        in_log,
+        after_first_transfer,
+    };
     std::fs::write(directory.join("saved.json"), serde_json::to_vec(&saved)?)?;
     stop(hosts).await;
     Ok(())
@@ -101,16 +124,32 @@ async fn write(directory: &Path) -> Fallible {
 async fn read(directory: &Path) -> Fallible {
     let (hosts, tables) = start(directory)?;
     let saved: Saved = serde_json::from_slice(&std::fs::read(directory.join("saved.json"))?)?;
-    let receipt = |amount| Receipt { amount, note: Some("rent".to_owned()) };
+    let receipt = |amount| Receipt {
+        amount,
+        note: Some("rent".to_owned()),
+    };
     for table in &tables {
         let view = table.read(["alice", "zoe", "receipt", "deleted"]).await?;
         assert_eq!(balances(&view)?, (Some(850), Some(150)));
-        assert_eq!((view.get("receipt")?, view.get::<bool>("deleted")?), (Some(receipt(30)), None));
-        let view = table.read_at(saved.after_first_transfer, ["alice", "zoe", "deleted"]).await?;
-        assert_eq!((balances(&view)?, view.get("deleted")?), ((Some(900), Some(100)), Some(true)));
+        assert_eq!(
+            (view.get("receipt")?, view.get::<bool>("deleted")?),
+            (Some(receipt(30)), None)
+        );
+        let view = table
+            .read_at(saved.after_first_transfer, ["alice", "zoe", "deleted"])
+            .await?;
+        assert_eq!(
+            (balances(&view)?, view.get("deleted")?),
+            ((Some(900), Some(100)), Some(true))
+        );
     }
-    assert_eq!(tables[0].outcome(&saved.in_snapshot).await?, Some(receipt(100)));
-    let repeated = tables[2].transact_as(&saved.in_log, async |t| transfer(t, 500).await).await?;
+    assert_eq!(
+        tables[0].outcome(&saved.in_snapshot).await?,
+        Some(receipt(100))
+    );
+    let repeated = tables[2]
+        .transact_as(&saved.in_log, async |t| transfer(t, 500).await)
+        .await?;
     assert_eq!(repeated, receipt(30), "a name commits once");
     tables[2].transact(async |t| transfer(t, 50).await).await?;
     assert_eq!(
@@ -120,10 +159,16 @@ async fn read(directory: &Path) -> Fallible {
 
     let unused = tables[0].name("alice");
     assert_eq!(tables[0].outcome::<Receipt>(&unused).await?, None);
-    let late = tables[0].transact_as(&unused, async |t| transfer(t, 1).await).await;
+    let late = tables[0]
+        .transact_as(&unused, async |t| transfer(t, 1).await)
+        .await;
     assert!(matches!(late, Err(Error::Withdrawn { name }) if name == unused));
-    let long = tables[0].transact(async |t| t.put(vec![b'k'; KEY_BYTES_MAX + 1], 1_u8)).await;
-    assert!(matches!(&long, Err(error @ Error::TooLarge { max: 1024, .. }) if !error.may_have_happened()));
+    let long = tables[0]
+        .transact(async |t| t.put(vec![b'k'; KEY_BYTES_MAX + 1], 1_u8))
+        .await;
+    assert!(
+        matches!(&long, Err(error @ Error::TooLarge { max: 1024, .. }) if !error.may_have_happened())
+    );
     stop(hosts).await;
     Ok(())
 }
@@ -131,11 +176,18 @@ async fn read(directory: &Path) -> Fallible {
 async fn clocks() -> Fallible {
     let mut clock = HybridClock::default();
     let (first, second) = (clock.tick(LogTime(5000)), clock.tick(LogTime(4000)));
-    assert_eq!((first, second), (HybridTime::at(LogTime(5000)), first.next()));
-    assert_eq!((second.wall(), second.counter(), clock.last()), (LogTime(5000), 1, second));
+    assert_eq!(
+        (first, second),
+        (HybridTime::at(LogTime(5000)), first.next())
+    );
+    assert_eq!(
+        (second.wall(), second.counter(), clock.last()),
+        (LogTime(5000), 1, second)
+    );
     let far = HybridTime::at(LogTime(60_000));
-    let ClockAhead { time, by } =
-        clock.observe(far, LogTime(5000), Duration::from_secs(10)).expect_err("too far");
+    let ClockAhead { time, by } = clock
+        .observe(far, LogTime(5000), Duration::from_secs(10))
+        .expect_err("too far");
     assert!(time == far && by > Duration::from_secs(10));
 
     let bounded = BoundedClock::new(SystemClock::new(), 500, Duration::from_secs(1));
@@ -150,7 +202,7 @@ async fn clocks() -> Fallible {
 }
 
 #[tokio::main]
-async fn main() -> Fallible {
+pub async fn main() -> Fallible {
     let words: Vec<String> = std::env::args().skip(1).collect();
     match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["write", directory] => write(Path::new(directory)).await,
