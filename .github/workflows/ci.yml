@@ -64,7 +64,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # `released` builds programs from the commits of the releases.
+          # `released` builds programs from the commit of the last release.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
         with:

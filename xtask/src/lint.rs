@@ -50,7 +50,7 @@ pub(crate) fn shell_in(project: &Project, subdirectory: &str) -> Result<Shell> {
     Ok(sh)
 }
 
-/// Checks the formatting. The programs of released versions are frozen, and are not checked.
+/// Checks the formatting.
 pub(crate) fn format(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     cmd!(sh, "cargo fmt --all --check").run()?;
@@ -192,8 +192,7 @@ pub(crate) fn features_of_all_targets(project: &Project) -> Result<()> {
 fn with_each_feature(project: &Project, selection: &[&str]) -> Result<()> {
     let sh = shell(project)?;
     let features = project.library()?.features.keys().map(String::as_str);
-    // `paxos-leaderless` is a second name of `paxos`.
-    let features = features.filter(|name| !name.starts_with("__") && *name != "paxos-leaderless");
+    let features = features.filter(|name| !name.starts_with("__"));
     for feature in [""].into_iter().chain(features) {
         cmd!(
             sh,

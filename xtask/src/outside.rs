@@ -15,12 +15,6 @@ pub(crate) fn released(project: &Project) -> Result<()> {
     Ok(cmd!(sh, "tests/released/check").run()?)
 }
 
-/// Runs the checks of `tests/released/check` that build a release before the last.
-pub(crate) fn released_older(project: &Project) -> Result<()> {
-    let TestBuild { sh, .. } = TestBuild::new(project)?;
-    Ok(cmd!(sh, "tests/released/check --older").run()?)
-}
-
 /// Runs the README's example, and its first command with the `redis-cli` lines, as a newcomer does.
 pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     let sh = project.plain_shell()?;

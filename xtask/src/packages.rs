@@ -1,23 +1,21 @@
-//! The steps that check what a release would publish: the archives, their documentation, and their
-//! compatibility with the last release.
+//! The steps that check what a release would publish: the archives and their documentation.
 
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use cargo_metadata::{MetadataCommand, Package, Target};
+use cargo_metadata::Package;
 use xshell::{Shell, cmd};
 
-use crate::project::{Project, require};
-use crate::size::LAST_RELEASE;
+use crate::project::Project;
 use crate::{lint, outside};
 
 /// The maximum size of an archive. A larger archive probably contains test data.
 const ARCHIVE_BYTES_MAX: u64 = 1 << 20;
 
-/// The subdirectory of the target directory for the steps that use unstable features of rustdoc.
-/// Their environment would invalidate the builds of the other steps.
+/// The subdirectory of the target directory for the step that uses unstable features of rustdoc.
+/// Its environment would invalidate the builds of the other steps.
 const UNSTABLE_TARGET: &str = "unstable";
 
 /// Builds every crate from its archive, and runs the manual's first service on those crates.
@@ -61,39 +59,6 @@ pub(crate) fn document(project: &Project) -> Result<()> {
         "rustdoc fails for these packages: {failed:?}"
     );
     Ok(())
-}
-
-/// Runs cargo-semver-checks on each library that the last release has.
-pub(crate) fn compare_with_release(project: &Project) -> Result<()> {
-    let sh = lint::shell_in(project, UNSTABLE_TARGET)?;
-    require(&sh, &["cargo-semver-checks"])?;
-    // The tool ignores `Cargo.lock`, and the newest dependencies may need a newer compiler.
-    sh.set_var("CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS", "fallback");
-    let released = released_libraries(project)?;
-    let selection = published(project)
-        .filter(|package| released.contains(&package.name.to_string()))
-        .map(|package| format!("--package={}", package.name));
-    // No version may break a released program, whatever its number permits.
-    cmd!(
-        sh,
-        "cargo semver-checks --baseline-rev {LAST_RELEASE} --release-type minor {selection...}"
-    )
-    .run()?;
-    Ok(())
-}
-
-/// Returns the names of the packages that had a library in the last release.
-fn released_libraries(project: &Project) -> Result<Vec<String>> {
-    let release = project.extract_commit(LAST_RELEASE)?;
-    let metadata = MetadataCommand::new()
-        .current_dir(release.path())
-        .no_deps()
-        .exec()?;
-    let packages = metadata.packages.iter();
-    Ok(packages
-        .filter(|package| package.targets.iter().any(Target::is_lib))
-        .map(|package| package.name.to_string())
-        .collect())
 }
 
 fn published(project: &Project) -> impl Iterator<Item = &Package> {

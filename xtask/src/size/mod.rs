@@ -14,8 +14,8 @@ use cargo_metadata::{MetadataCommand, Package};
 use self::source::{Size, Source};
 use crate::project::Project;
 
-/// The commit of the last release, 0.1.2.
-pub(crate) const LAST_RELEASE: &str = "15e0f06";
+/// The commit of the last release, 0.1.3.
+pub(crate) const LAST_RELEASE: &str = "df15470e";
 
 const COLUMNS: [&str; 6] = [
     "product lines",
