@@ -183,7 +183,8 @@ fn deliver(
 ) {
     let (sender, received) = mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
-    for node in nodes.iter().cloned() {
+    for node in nodes {
+        let node = node.clone();
         let sender = sender.clone();
         let send = move |delivery: Delivery<String>| {
             let is_accepted = delivery.event != rejected;
