@@ -216,8 +216,8 @@ async fn go_on<E: Engine>(folder: &Path, session: SessionId) -> Outcome<()> {
     let refused = start::<E>(folder, VOLUME + 1).map(drop);
     let is_refused = matches!(
         refused,
-        Err(StartError::Storage(StorageError::Foreign {
-            field: "volume",
+        Err(StartError::Storage(StorageError::Moved {
+            property: "volume",
             ..
         }))
     );

@@ -268,7 +268,7 @@ async fn write(directory: &Path) -> Fallible {
     for node in &nodes[..2] {
         node.read_barrier(ReadLevel::Linearizable).await?;
         node.take_snapshot().await?;
-        assert!(node.status().snapshot_failure().is_none());
+        assert!(node.status().snapshot_failure.is_none());
     }
 
     // The change stream omits a write that changes nothing, and the retry of a command.
