@@ -289,7 +289,10 @@ impl Dialer {
             Some(socket) => socket,
             None => Socket::Plain(self.streams.dial(address).await?),
         };
-        let key = security.secret.as_ref().map(credentials::Secret::proving_key);
+        let key = security
+            .secret
+            .as_ref()
+            .map(credentials::Secret::proving_key);
         let handshake = Handshake::connect(
             &mut socket,
             &self.registry,
