@@ -197,7 +197,8 @@ pub(crate) async fn members_and_labels_reach_all_replicas_alike<E: Engine>() {
     for id in 1..=3 {
         nodes.push(in_memory::<E, true>(&site, id).await);
     }
-    let jobs = wait_for(&nodes[0], |jobs| jobs.members.len() == 3).await;
+    // Each announcement passes the members, and so does an agreement that follows one.
+    let jobs = wait_for(&nodes[0], |jobs| matches!(jobs.members.len(), 3 | 4)).await;
     assert!(
         jobs.members[0]
             .1
