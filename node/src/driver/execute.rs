@@ -122,7 +122,7 @@ impl<E: Engine> Driver<E> {
                 }
                 Action::SetAddress(node, None) => self.transport.forget(node),
                 Action::SuggestAddress(node, address) => {
-                    self.transport.suggest_address(node, &address)
+                    self.transport.suggest_address(node, &address);
                 }
                 Action::SetStore(node, store) => self.transport.set_store(node, store),
                 Action::Load(load) => {
