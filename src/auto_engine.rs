@@ -2,6 +2,7 @@
 
 use std::sync::Once;
 
+use node::internal::BuilderInternals;
 use node::{Builder, Choice};
 
 #[cfg(feature = "multi-paxos")]

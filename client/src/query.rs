@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use consensus_api::{Error, Payload, Queryable};
-use node::internal::OTHER_TYPES;
+use node::internal::{NodeInternals, OTHER_TYPES};
 use node::{Node, ReadLevel};
 
 use crate::panics::log_panic;

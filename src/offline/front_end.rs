@@ -9,7 +9,7 @@
 use std::path::Path;
 
 use consensus_api::internal::{Explain, Explanation};
-use node::internal::ServiceSignature;
+use node::internal::{OpenBackupInternals, ServiceSignature};
 use node::{BackupError, BackupInfo, EngineKind, OpenBackup};
 
 use crate::StateMachine;

@@ -54,6 +54,7 @@ pub(crate) mod replay_commands;
 mod survivor;
 mod until;
 
+use node::internal::OpenBackupInternals;
 pub use node::internal::{
     BackupHistory, Base, History, HistoryError, HistoryInfo, Loss, ParseUntilError, Until,
 };

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use consensus_api::{Failure, GroupId, Index, LogTime, StateMachine, StorageError};
 use node::internal::{
-    Archive, BackupHistory, History, HistoryError, Replay, ReplayError, ReplayStart, Until,
-    wait_for_history,
+    Archive, BackupHistory, History, HistoryError, RecoveryInternals, Replay, ReplayError,
+    ReplayStart, Until, wait_for_history,
 };
 use node::{DiskError, DiskStateMachine, OnDisk};
 

@@ -7,7 +7,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use consensus_api::{ChangePosition, Entry, GroupId, Index, NodeId, StateMachine, StoreId};
-use node::internal::{Base, History, HistoryError, HistoryInfo, Loss, Until};
+use node::internal::{
+    Base, History, HistoryError, HistoryInfo, Loss, OpenRecoveryInternals, RecoveryInternals, Until,
+};
 use node::{EngineKind, UnsafeRecovery};
 use storage_file::StoppedLog;
 

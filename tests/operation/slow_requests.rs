@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use futures::future::join_all;
-use node::internal::MetricValue;
+use node::internal::{MetricValue, NodeInternals};
 use quorate::config::ApplyOn;
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::local::MemoryLog;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join, join_all, try_join_all};
+use node::internal::NodeInternals;
 use quorate::runtime::EngineChoice;
 use quorate::{Node, NodeConfig, ReadLevel, StateMachine};
 use tests::jobs::{Command, Jobs};

@@ -12,6 +12,7 @@ use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
 use credentials::Secret;
 use futures::future::join_all;
+use node::internal::HealthInternals;
 use node::{Health, PlacementStatus, Status};
 use tokio::time::timeout;
 

@@ -13,7 +13,9 @@ use std::time::Duration;
 use consensus_api::internal::{Backoff, Cancellation};
 use consensus_api::{ClusterId, GroupId, Index, LogTime};
 use node::BackupInfo;
-use node::internal::{ArchiveEnd, ArchiveReport, ArchiveTail, ArchiveWriter, EntryFile};
+use node::internal::{
+    ArchiveEnd, ArchiveReport, ArchiveTail, ArchiveWriter, BackupInfoInternals, EntryFile,
+};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

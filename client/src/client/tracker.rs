@@ -19,6 +19,7 @@ use consensus_api::internal::{Backoff, Explain, lock};
 use consensus_api::{ClusterId, Error, Index, Membership, NodeId};
 use credentials::printable;
 use futures::future::join_all;
+use node::internal::HealthInternals;
 use node::{Health, Status};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinHandle;

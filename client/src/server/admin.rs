@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::{Error, GroupId, Index, PeerConnection};
 use futures::future::join;
-use node::internal::AnyNode;
+use node::internal::{AnyNode, HealthInternals, NodeInternals};
 use node::{Host, ReadLevel, Status};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::{Semaphore, mpsc};

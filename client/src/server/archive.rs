@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_api::{ClusterId, Error};
-use node::internal::{AnyNode, ArchiveReport, ArchiveTail};
+use node::internal::{AnyNode, ArchiveReport, ArchiveTail, NodeInternals};
 
 use crate::protocol::archive::Supply;
 

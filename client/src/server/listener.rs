@@ -16,7 +16,7 @@ use consensus_api::internal::lock;
 use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
 use credentials::internal::{Admission, PortTask};
 use credentials::{ByteStream, Incoming, Socket};
-use node::internal::AnyNode;
+use node::internal::{AnyNode, NodeInternals};
 use node::{Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::time::timeout;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::Membership;
-use node::internal::AnyNode;
+use node::internal::{AnyNode, HealthInternals};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

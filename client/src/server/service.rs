@@ -10,7 +10,7 @@ use consensus_api::health::Findings;
 use consensus_api::{Error, Membership, Queryable, SessionOp};
 use credentials::internal::{LoadShedder, ResponseBudget, ResponsePermit};
 use futures::future::BoxFuture;
-use node::internal::AnyNode;
+use node::internal::{AnyNode, NodeInternals};
 use node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
 use tokio::sync::watch;
 

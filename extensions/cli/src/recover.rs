@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use program::{Explain, Explanation};
 use quorate::host::GroupId;
-use quorate::internal::{acceptance_flags, check_survivor_cluster, nothing_done};
+use quorate::internal::{
+    RecoveryInternals, acceptance_flags, check_survivor_cluster, nothing_done,
+};
 use quorate::offline::{DatabaseCopy, Loss, OfflineError, Survivor, Until};
 use quorate::storage::StorageError;
 use quorate::{NodeId, StartError};

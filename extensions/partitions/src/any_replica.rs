@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use consensus_api::internal::{Backoff, Failures, Retry, RetrySafety};
 use consensus_api::{GroupId, NodeId};
+use node::internal::NodeInternals;
 
 use crate::erased::ShardHandle;
 use crate::error::Error;

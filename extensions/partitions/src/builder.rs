@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use consensus_api::{Engine, GroupId, NodeId, OptionError, StartError};
+use node::internal::{GroupBuilderInternals, HostInternals};
 use node::{Choice, Host};
 use tokio::runtime::Handle;
 

@@ -15,6 +15,7 @@ use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use futures::future::join_all;
+use node::internal::NodeInternals;
 use node::{Node, ReadLevel};
 
 use crate::config::PartitionsConfig;

@@ -22,6 +22,7 @@ use consensus_api::internal::lock;
 use consensus_api::{Failure, GroupId};
 use durable::Access;
 use durable::internal::LockedFile;
+use node::internal::OnDiskInternals;
 use node::{DiskError, Host, OnDisk};
 
 use crate::builder::PartitionsBuilder;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use consensus_api::{GroupId, Index, Payload, PayloadError, Raw, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use node::internal::{AnyNode, Erased};
+use node::internal::{AnyNode, AnyNodeInternals, Erased, NodeInternals};
 use node::{Node, ReadLevel};
 
 use crate::context::HostContext;

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::internal::RetrySafety;
 use consensus_api::{GroupId, NodeId};
+use node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::GroupId;
 use consensus_api::internal::RetrySafety;
+use node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

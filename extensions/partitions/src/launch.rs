@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use consensus_api::StartError;
 use node::Host;
+use node::internal::HostInternals;
 use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use consensus_api::internal::Lineage;
 use consensus_api::{GroupId, Index, NodeId, StartError, Time};
 use futures::future::{select, try_join3};
+use node::internal::{HostInternals, NodeInternals};
 use node::{Host, Node, ReadLevel};
 
 use crate::context::HostContext;

@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 use consensus_api::internal::lock;
 use consensus_api::{Failure, GroupId, NodeId, Time};
 use futures::future::{BoxFuture, OptionFuture};
-use node::internal::AnyNode;
+use node::internal::{AnyNode, GroupBuilderInternals, HostInternals, NodeInternals};
 use node::{Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;

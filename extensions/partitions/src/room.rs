@@ -7,6 +7,7 @@
 
 use consensus_api::GroupId;
 use futures::future::join_all;
+use node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

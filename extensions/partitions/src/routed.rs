@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use consensus_api::{Index, Payload, PayloadError, Raw, StateMachine};
 use node::ReadLevel;
+use node::internal::NodeInternals;
 
 use crate::erased::ShardHandle;
 use crate::error::Error;

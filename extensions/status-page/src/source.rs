@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_api::StateMachine;
 use consensus_api::health::ProblemKind;
-use node::internal::MetricFamily;
+use node::internal::{MetricFamily, NodeInternals};
 use node::{Health, Node, PlacementStatus, Status};
 
 use crate::latency::Latency;

@@ -8,7 +8,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, TryGetError};
 use consensus_api::internal::program_name;
 use consensus_api::{Error, Incompatibility, NodeId, wire};
 
@@ -36,8 +35,7 @@ pub struct ClusterVersion {
 
 impl ClusterVersion {
     /// Returns the version that this build runs with version `machine` of the state machine.
-    #[doc(hidden)]
-    pub const fn with_machine(machine: u32) -> Self {
+    pub(crate) const fn with_machine(machine: u32) -> Self {
         Self {
             core: CORE,
             machine,
@@ -52,8 +50,7 @@ impl ClusterVersion {
     };
 
     /// Returns whether this version supports idempotency keys.
-    #[doc(hidden)]
-    pub const fn has_keys(self) -> bool {
+    pub(crate) const fn has_keys(self) -> bool {
         self.core >= KEYS
     }
 
@@ -91,8 +88,7 @@ impl ClusterVersion {
 
     /// Fails if a member with this version does not support `agreed`. `what` names the source of
     /// `agreed` in the error.
-    #[doc(hidden)]
-    pub fn check(self, agreed: Self, what: &str) -> Result<(), Incompatibility> {
+    pub(crate) fn check(self, agreed: Self, what: &str) -> Result<(), Incompatibility> {
         if self.covers(agreed) {
             return Ok(());
         }
@@ -109,15 +105,6 @@ impl ClusterVersion {
                 own: self.core,
                 recorded_in,
             }
-        })
-    }
-
-    /// Decodes the `u32` level and the `u32` state machine version.
-    #[doc(hidden)]
-    pub fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
-        Ok(Self {
-            core: from.try_get_u32_le()?,
-            machine: from.try_get_u32_le()?,
         })
     }
 }
@@ -158,8 +145,7 @@ pub struct Upgrade {
 impl Upgrade {
     /// Checks whether all members can apply a command that needs version `machine` of the state
     /// machine. Returns `None` while the agreement is pending.
-    #[doc(hidden)]
-    pub fn allows(&self, machine: u32) -> Option<Result<(), Error>> {
+    pub(crate) fn allows(&self, machine: u32) -> Option<Result<(), Error>> {
         if machine <= self.agreed.machine {
             return Some(Ok(()));
         }

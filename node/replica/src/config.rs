@@ -305,15 +305,13 @@ impl NodeConfig {
 
     /// Returns the size in bytes of the largest entry: one command, or an atomic batch. Each
     /// command has a length prefix of 4 bytes.
-    #[doc(hidden)]
-    pub fn batch_bytes_max(&self) -> usize {
+    pub(crate) fn batch_bytes_max(&self) -> usize {
         self.entry_bytes_max.max(self.command_bytes_max + 4)
     }
 
     /// Checks the options, and that they fit a transport whose frames have at most
     /// `frame_bytes_max` bytes.
-    #[doc(hidden)]
-    pub fn check_with_transport(&self, frame_bytes_max: usize) -> Result<(), StartError> {
+    pub(crate) fn check_with_transport(&self, frame_bytes_max: usize) -> Result<(), StartError> {
         self.check()?;
         Ok(self.check_frame(frame_bytes_max)?)
     }

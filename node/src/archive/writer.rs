@@ -241,8 +241,7 @@ impl ArchiveWriter {
 
 impl BackupInfo {
     /// Returns the end of an archive that ends with this backup.
-    #[doc(hidden)]
-    pub const fn archive_tail(&self) -> ArchiveTail {
+    pub(crate) const fn archive_tail(&self) -> ArchiveTail {
         ArchiveTail {
             index: self.index,
             checksum: None,

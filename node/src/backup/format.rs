@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::internal::PayloadSchema;
-use consensus_api::{ClusterName, Index, LogTime, Membership};
+use consensus_api::{ClusterName, Index, LogTime, Membership, Wire};
 use replica::ClusterVersion;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -304,7 +304,7 @@ fn read_description(mut from: Bytes) -> Option<(BackupInfo, PayloadSchema)> {
     let log_time = LogTime(number()?);
     let taken_at = LogTime(number()?);
     let state_bytes = number()?;
-    let version = ClusterVersion::decode(from).ok()?;
+    let version = ClusterVersion::take(from).ok()?;
     let cluster = ClusterName::new(&take_text(from)?)?;
     let engine = take_text(from)?;
     let service = take_text(from)?;

@@ -3,6 +3,7 @@
 use consensus_api::internal::PayloadSchema;
 use consensus_api::{NodeId, Prng};
 use futures::FutureExt;
+use replica::internal::ClusterVersionInternals;
 
 use super::format::{BackupWriter, CHUNK_BYTES};
 use super::*;

@@ -80,8 +80,7 @@ impl<D: DiskStateMachine> OnDisk<D> {
     ///
     /// # Errors
     /// The error of [`DiskStateMachine::export`].
-    #[doc(hidden)]
-    pub fn export_with(&self, version: u32, records: Records) -> Result<ExportFn, Failure> {
+    pub(crate) fn export_with(&self, version: u32, records: Records) -> Result<ExportFn, Failure> {
         let export = Handle(self.store.clone()).export()?;
         let store = self.store.clone();
         Ok(Box::new(move |directory| {

@@ -54,13 +54,12 @@ pub enum Continuation {
     Diverged,
 }
 
-#[doc(hidden)]
 impl<S: StateMachine, D> Node<S, D> {
     /// Returns how far this node can supply an archive.
     ///
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.
-    pub fn archive_source(&self) -> Result<ArchiveSource, Error> {
+    pub(crate) fn archive_source(&self) -> Result<ArchiveSource, Error> {
         let applied = self.shared.status.read(|status| {
             let applied = status.applied.min(status.commit);
             status.stopped.is_none().then_some(applied)
@@ -77,7 +76,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// [`Error::Refused`] if the log cannot be read. [`Error::Stopped`] if the node has stopped.
-    pub async fn entries_after(&self, tail: ArchiveTail) -> Result<Continuation, Error> {
+    pub(crate) async fn entries_after(&self, tail: ArchiveTail) -> Result<Continuation, Error> {
         if self.archive_source()?.applied <= tail.index {
             return Ok(Continuation::Entries(Vec::new()));
         }
@@ -111,7 +110,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.
-    pub fn report_archive(&self, report: ArchiveReport) -> Result<(), Error> {
+    pub(crate) fn report_archive(&self, report: ArchiveReport) -> Result<(), Error> {
         let request = HealthRequest::ReportArchive(Box::new(report));
         self.shared.send(Request::Health(request))
     }
@@ -121,7 +120,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.
-    pub async fn forget_archives(&self) -> Result<(), Error> {
+    pub(crate) async fn forget_archives(&self) -> Result<(), Error> {
         // The check collects the newest reports, which would otherwise override this request.
         self.health().await;
         self.shared

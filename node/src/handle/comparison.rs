@@ -30,8 +30,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped. The future also fails with [`Error::Lagging`] if
     /// the write is not applied in time, and with [`Error::Refused`] if the state cannot be read.
-    #[doc(hidden)]
-    pub async fn prepare_digest(
+    pub(crate) async fn prepare_digest(
         &self,
         marker: Marker,
     ) -> Result<impl Future<Output = Result<(Index, u128), Error>>, Error> {
@@ -72,8 +71,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
-    #[doc(hidden)]
-    pub async fn propose_noop_or_marker(&self, padding: Bytes) -> Result<(), Error> {
+    pub(crate) async fn propose_noop_or_marker(&self, padding: Bytes) -> Result<(), Error> {
         if !self.expects_marker(&padding) {
             return self.propose_noop(padding).await;
         }

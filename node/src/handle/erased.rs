@@ -15,7 +15,7 @@ use consensus_api::{
 use crate::handle::Node;
 
 /// A handle to a node with any state machine. It cannot propose typed commands, and it reads the
-/// state only with [`read_erased`](Node::read_erased).
+/// state only with [`read_erased`](crate::internal::NodeInternals::read_erased).
 pub type AnyNode = Node<Erased>;
 
 /// Stands for the state machine of an [`AnyNode`], and for its commands and queries. It has no
@@ -23,11 +23,10 @@ pub type AnyNode = Node<Erased>;
 #[derive(Debug)]
 pub enum Erased {}
 
-#[doc(hidden)]
 impl<S: StateMachine, D> Node<S, D> {
     /// Returns a handle to the same node without the types of its state machine and its engine.
     #[must_use]
-    pub fn erased(&self) -> AnyNode {
+    pub(crate) fn erased(&self) -> AnyNode {
         Node {
             shared: self.shared.clone(),
             types: PhantomData,
@@ -35,10 +34,9 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-#[doc(hidden)]
 impl AnyNode {
     /// Returns the typed handle, if the node's state machine has the type `S`.
-    pub fn downcast<S: StateMachine>(self) -> Option<Node<S>> {
+    pub(crate) fn downcast<S: StateMachine>(self) -> Option<Node<S>> {
         if self.shared.service.machine_type != TypeId::of::<S>() {
             return None;
         }

@@ -58,8 +58,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.
-    #[doc(hidden)]
-    pub async fn is_impaired(&self) -> Result<bool, Error> {
+    pub(crate) async fn is_impaired(&self) -> Result<bool, Error> {
         self.shared
             .call(|response| Request::Health(HealthRequest::IsImpaired(response)))
             .await

@@ -12,7 +12,8 @@ use consensus_api::{Error, Index, Payload, StateMachine};
 use futures::FutureExt;
 use futures::future::select;
 use replica::internal::{
-    KEY_RETENTION, KEYS_MAX, KeyHeader, KeyedReply, RequestHeader, keys_not_agreed,
+    ClusterVersionInternals, KEY_RETENTION, KEYS_MAX, KeyHeader, KeyedReply, RequestHeader,
+    keys_not_agreed,
 };
 use tokio::sync::oneshot;
 

@@ -26,14 +26,13 @@ pub(crate) struct InternalCommand {
     pub(crate) waiter: Waiter,
 }
 
-#[doc(hidden)]
 impl<S: StateMachine, D> Node<S, D> {
     /// Proposes a command like [`propose_indexed`](Self::propose_indexed), as an internal request.
     /// The command may overtake the commands of clients.
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
-    pub async fn propose_internal(
+    pub(crate) async fn propose_internal(
         &self,
         command: S::Command,
     ) -> Result<(Index, S::Response), Error> {
@@ -54,7 +53,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As for [`read_at`](Self::read_at).
-    pub async fn read_internal<A: Send + 'static>(
+    pub(crate) async fn read_internal<A: Send + 'static>(
         &self,
         level: ReadLevel,
         read: impl FnOnce(&S) -> A + Send + 'static,
@@ -73,7 +72,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As for [`read_at`](Self::read_at).
-    pub async fn read_erased_internal<A: Send + 'static>(
+    pub(crate) async fn read_erased_internal<A: Send + 'static>(
         &self,
         level: ReadLevel,
         read: impl FnOnce(&dyn Any) -> A + Send + 'static,

@@ -36,8 +36,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// [`Error::Refused`] with the error of the storage. [`Error::Stopped`] if the node has
     /// stopped.
-    #[doc(hidden)]
-    pub async fn log_position(&self) -> Result<LogPosition, Error> {
+    pub(crate) async fn log_position(&self) -> Result<LogPosition, Error> {
         let position = self.shared().call(Request::LogPosition).await?.await;
         position.map_err(|error| Error::Refused {
             reason: format!("the log cannot be read: {error}"),

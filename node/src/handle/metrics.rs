@@ -12,8 +12,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.
-    #[doc(hidden)]
-    pub async fn metric_families(&self) -> Result<Vec<MetricFamily>, Error> {
+    pub(crate) async fn metric_families(&self) -> Result<Vec<MetricFamily>, Error> {
         let mut families = self.shared.call(Request::Metrics).await?.families();
         families.extend(self.shared.latencies.families());
         Ok(families)

@@ -42,7 +42,7 @@ use bytes::Bytes;
 use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
-use replica::internal::{InternalRequest, NODE_STOPPED, SessionIdKind};
+use replica::internal::{InternalRequest, NODE_STOPPED, SessionIdKind, UpgradeInternals};
 use replica::{ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
@@ -203,7 +203,7 @@ impl<S: StateMachine, D> Node<S, D> {
         )
     }
 
-    /// Use [`propose_in_session`](Self::propose_in_session). This variant serves the client
+    /// Proposes a command like [`propose_in_session`](Self::propose_in_session), for the client
     /// listener.
     ///
     /// It passes the response to `keep` before the next command is applied. A server uses `keep` to
@@ -212,8 +212,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As [`propose_in_session`](Self::propose_in_session).
-    #[doc(hidden)]
-    pub fn propose_in_session_with<T, K>(
+    pub(crate) fn propose_in_session_with<T, K>(
         &self,
         op: SessionOp,
         command: Bytes,
@@ -235,17 +234,13 @@ impl<S: StateMachine, D> Node<S, D> {
         self.submit(checked, request, identity)
     }
 
-    /// Use `AdminClient::noop_write`, which this method serves.
-    ///
     /// Proposes a write that changes nothing, to measure or to probe the cluster. The write is
     /// batched, replicated and synced like a command of a client session, with `padding` in place
     /// of the command. Neither the state machine nor a [change stream](Self::changes) sees it.
-    /// Members of every release accept it.
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
-    #[doc(hidden)]
-    pub fn propose_noop(
+    pub(crate) fn propose_noop(
         &self,
         padding: Bytes,
     ) -> impl Future<Output = Result<(), Error>> + Send + use<S, D> {

@@ -63,8 +63,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// or, with a leaderless engine, the first voter that this node hears and that can write. Two
     /// members may each be the coordinator at the same time. Returns `None` without a leader or a
     /// quorum.
-    #[doc(hidden)]
-    pub fn coordinator(&self) -> Option<NodeId> {
+    pub(crate) fn coordinator(&self) -> Option<NodeId> {
         let status = &self.shared.status;
         let (leader, is_leaderless) = status.read(|it| (it.leader, it.is_leaderless()));
         if is_leaderless && leader.is_some() {

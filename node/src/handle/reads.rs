@@ -43,8 +43,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Runs a read like [`read_at`](Self::read_at), without the type of the state machine.
-    #[doc(hidden)]
-    pub async fn read_erased<A: Send + 'static>(
+    pub(crate) async fn read_erased<A: Send + 'static>(
         &self,
         level: ReadLevel,
         read: impl FnOnce(&dyn Any) -> A + Send + 'static,
@@ -76,8 +75,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Runs `evaluate` where [`query`](Self::query) would run the query.
-    #[doc(hidden)]
-    pub async fn query_with<A: Send + 'static>(
+    pub(crate) async fn query_with<A: Send + 'static>(
         &self,
         level: ReadLevel,
         query: S::Query,
@@ -102,8 +100,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// [`Error::Refused`] if `work` panics.
-    #[doc(hidden)]
-    pub async fn run_blocking<A: Send + 'static>(
+    pub(crate) async fn run_blocking<A: Send + 'static>(
         &self,
         work: impl FnOnce() -> A + Send + 'static,
     ) -> Result<A, Error> {

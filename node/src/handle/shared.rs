@@ -16,7 +16,7 @@ use consensus_api::{
     SnapshotStorage, StateMachine, StopCause, Time, Timing,
 };
 use futures::future::{Either, select};
-use replica::internal::{Marker, SharedOrigin};
+use replica::internal::{Marker, NodeConfigInternals, SharedOrigin, UpgradeInternals};
 use replica::{NodeConfig, Status};
 use tokio::sync::mpsc::{UnboundedSender, WeakSender};
 use tokio::sync::oneshot;

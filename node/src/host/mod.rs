@@ -109,9 +109,8 @@ pub struct HostStatus {
 
 impl<D, E> Host<D, E> {
     /// Returns a handle to the same host without the types of its engines. It cannot start groups.
-    #[doc(hidden)]
     #[must_use]
-    pub fn erased(&self) -> Host<(), ()> {
+    pub(crate) fn erased(&self) -> Host<(), ()> {
         Host {
             inner: self.inner.clone(),
             engines: PhantomData,
@@ -159,8 +158,7 @@ impl<D, E> Host<D, E> {
     ///
     /// # Errors
     /// [`StartError`] if the group is running, or if the storage has failed.
-    #[doc(hidden)]
-    pub fn has_entries(&self, group: GroupId) -> Result<bool, StartError> {
+    pub(crate) fn has_entries(&self, group: GroupId) -> Result<bool, StartError> {
         let _registration = GroupRegistration::new(self.shared(), group, Mailbox::default())
             .map_err(|problem| StartError::Group { group, problem })?;
         let mut log = lock(&self.inner.state.storage)

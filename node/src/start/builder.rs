@@ -102,13 +102,10 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         builder
     }
 
-    /// Use [`engine`](Self::engine). This variant serves `quorate::engine::AutoEngine`.
-    ///
     /// Selects the engine on behalf of a program that named none. When the node starts with a new
     /// log, it logs this choice, because the log then belongs to that engine.
-    #[doc(hidden)]
     #[must_use]
-    pub fn engine_by_default<E2>(self) -> Builder<S, D, E2, L, T> {
+    pub(crate) fn engine_by_default<E2>(self) -> Builder<S, D, E2, L, T> {
         let mut builder = self.engine();
         builder.settings.by_default = true;
         builder

@@ -13,6 +13,7 @@ use consensus_api::{
     Engine, GroupId, GroupProblem, NodeId, StartError, StateMachine, StorageError,
 };
 use replica::NodeConfig;
+use replica::internal::NodeConfigInternals;
 
 use crate::handle::Node;
 use crate::host::Host;
@@ -30,8 +31,7 @@ impl<D, E> Host<D, E> {
     ///
     /// # Errors
     /// [`StartError`] if the system has no source of randomness.
-    #[doc(hidden)]
-    pub fn random(&self) -> Result<u64, StartError> {
+    pub(crate) fn random(&self) -> Result<u64, StartError> {
         match &self.inner.simulation {
             Some(random) => Ok(lock(random).roll()),
             None => random_u64(),
@@ -96,9 +96,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     /// Starts the replica without contact to other members, and applies all entries of its log,
     /// including uncommitted entries. **The log must never be used in its group again.** Use this
     /// to read the state of a survivor after its group has lost its quorum.
-    #[doc(hidden)]
     #[must_use]
-    pub const fn unsafe_detach(mut self) -> Self {
+    pub(crate) const fn unsafe_detach(mut self) -> Self {
         self.joins = true;
         self.is_detached = true;
         self
@@ -107,18 +106,16 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     /// Makes group 0 use the log of the otherwise unused group `log`. The own log of group 0 cannot
     /// be removed, so this is how group 0 begins again as a new cluster. Other groups ignore this
     /// setting.
-    #[doc(hidden)]
     #[must_use]
-    pub fn replacement_log(mut self, log: GroupId) -> Self {
+    pub(crate) fn replacement_log(mut self, log: GroupId) -> Self {
         let applies = self.group == GroupId::ZERO && log != GroupId::ZERO;
         self.replacement_log = if applies { Some(log) } else { None };
         self
     }
 
     /// Makes the cluster ID begin with `lineage`, if this replica bootstraps its group alone.
-    #[doc(hidden)]
     #[must_use]
-    pub const fn continue_lineage(mut self, lineage: Option<Lineage>) -> Self {
+    pub(crate) const fn continue_lineage(mut self, lineage: Option<Lineage>) -> Self {
         self.lineage = lineage;
         self
     }

@@ -15,7 +15,7 @@ use consensus_api::{
     Transport,
 };
 use replica::NodeConfig;
-use replica::internal::log_field;
+use replica::internal::{NodeConfigInternals, log_field};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tracing::Instrument;
@@ -144,9 +144,8 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
 
     /// Makes the host deterministic, for a simulator. It starts no threads, and derives all
     /// randomness from `seed`, which must differ at each start.
-    #[doc(hidden)]
     #[must_use]
-    pub const fn simulated(mut self, seed: u64) -> Self {
+    pub(crate) const fn simulated(mut self, seed: u64) -> Self {
         self.setup.simulation_seed = Some(seed);
         self
     }

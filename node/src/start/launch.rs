@@ -14,7 +14,7 @@ use consensus_api::{
     Clock, ClusterName, Engine, EngineName, Identity, Incarnation, LogStorage, LogSummary,
     Membership, NodeId, Recovered, SnapshotStorage, StartError, StoreId, Transport,
 };
-use replica::internal::{ClusterContinuation, log_field};
+use replica::internal::{ClusterContinuation, NodeConfigInternals, log_field};
 use replica::{NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
 use tracing::Span;

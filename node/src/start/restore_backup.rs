@@ -15,6 +15,7 @@ use consensus_api::{
     ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, SnapshotMark,
     SnapshotWriter, StateMachine,
 };
+use replica::internal::ClusterVersionInternals;
 use replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
@@ -113,23 +114,19 @@ impl OpenBackup {
         })
     }
 
-    /// Checks that `service` can read this backup. Only quorate's programs call this method.
+    /// Checks that `service` can read this backup.
     ///
     /// # Errors
     /// [`BackupError::Foreign`] if the commands of the backup have another schema.
-    #[doc(hidden)]
-    pub fn check_service(&self, service: &ServiceSignature) -> Result<(), BackupError> {
+    pub(crate) fn check_service(&self, service: &ServiceSignature) -> Result<(), BackupError> {
         service.check_reads(&self.0.service)
     }
 
-    /// Use [`restore_backup`], or `quorate::offline::restore`, which this method serves.
-    ///
     /// Initializes the log of `node` like [`restore_backup`], for `engine`.
     ///
     /// # Errors
     /// As for [`restore_backup`].
-    #[doc(hidden)]
-    pub async fn restore<S: StateMachine>(
+    pub(crate) async fn restore<S: StateMachine>(
         self,
         engine: EngineKind,
         new_cluster: &NewCluster,
@@ -145,8 +142,6 @@ impl OpenBackup {
             .await
     }
 
-    /// Use `quorate::offline::restore_unchecked`, which this method serves.
-    ///
     /// Initializes the log of `node` like [`restore`](Self::restore), but without the state
     /// machine. All checksums are verified. If the service cannot read the state, the node refuses
     /// to start. Nothing checks that the service has the same commands. Returns the description,
@@ -154,8 +149,7 @@ impl OpenBackup {
     ///
     /// # Errors
     /// As for [`restore_backup`].
-    #[doc(hidden)]
-    pub async fn restore_unchecked(
+    pub(crate) async fn restore_unchecked(
         self,
         engine: EngineKind,
         new_cluster: &NewCluster,

@@ -94,13 +94,11 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
 }
 
 impl<L: LogStorage> UnsafeRecovery<EngineKind, L> {
-    /// Use [`open`](UnsafeRecovery::open), or `quorate::offline::Survivor::open`, which this method
-    /// serves. It takes an engine that is selected at run time.
+    /// Opens a log like [`open`](UnsafeRecovery::open), with an engine that is selected at run time.
     ///
     /// # Errors
     /// As for [`open`](UnsafeRecovery::open).
-    #[doc(hidden)]
-    pub async fn open_with_engine(
+    pub(crate) async fn open_with_engine(
         engine: EngineKind,
         cluster: &str,
         node: NodeId,
@@ -210,8 +208,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
 
     /// Returns the index of the oldest entry that the [history](Self::history) can read. It may
     /// precede the snapshot.
-    #[doc(hidden)]
-    pub const fn first(&self) -> Index {
+    pub(crate) const fn first(&self) -> Index {
         self.first
     }
 
@@ -337,8 +334,6 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         .await
     }
 
-    /// Use `quorate::offline::Survivor::unsafe_bootstrap_deferred`, which this method serves.
-    ///
     /// Initializes the log of `node` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without
     /// the state machine. The new log holds the survivor's snapshot and entries, and the node
     /// applies them at its first start. Start a state on disk with a **copy** of the survivor's
@@ -349,8 +344,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     ///
     /// # Errors
     /// As for [`unsafe_bootstrap`](Self::unsafe_bootstrap).
-    #[doc(hidden)]
-    pub async fn unsafe_bootstrap_deferred(
+    pub(crate) async fn unsafe_bootstrap_deferred(
         &self,
         new_cluster: &NewCluster,
         (node, log): (NodeId, impl LogStorage),
@@ -383,8 +377,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     ///
     /// # Errors
     /// [`StartError`] with the survivor's store ID.
-    #[doc(hidden)]
-    pub fn check_acceptance(&self, loss_accepted_of: StoreId) -> Result<(), StartError> {
+    pub(crate) fn check_acceptance(&self, loss_accepted_of: StoreId) -> Result<(), StartError> {
         if loss_accepted_of == self.store {
             return Ok(());
         }
@@ -470,8 +463,7 @@ impl<E, L> UnsafeRecovery<E, L> {
     ///
     /// # Errors
     /// The error of `f`.
-    #[doc(hidden)]
-    pub fn describe(&self, f: &mut dyn fmt::Write) -> fmt::Result {
+    pub(crate) fn describe(&self, f: &mut dyn fmt::Write) -> fmt::Result {
         let Self {
             cluster,
             node,

@@ -13,6 +13,7 @@ use consensus_api::{
     Payload, ProposalId, StateMachine,
 };
 use node::ClusterVersion;
+use node::internal::ClusterVersionInternals;
 use node::low_level::{Applier, PointInTime, Reply};
 
 use super::{Broken, require};

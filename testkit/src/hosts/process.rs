@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use consensus_api::{Clock, NodeId};
+use node::internal::HostBuilderInternals;
 use node::{Host, HostBuilder};
 
 use super::clock::SimulatedClock;

@@ -10,7 +10,9 @@ use std::error::Error;
 use std::sync::Arc;
 
 use consensus_api::{ApplyContext, ChangePosition, Index, NodeId, StateMachine};
-use node::internal::{History as _, HistoryError, NewLog, Restore, Until, block_on};
+use node::internal::{
+    History as _, HistoryError, NewLog, OpenRecoveryInternals, Restore, Until, block_on,
+};
 use node::low_level::Applier;
 use node::{EngineKind, MemoryLog, NewCluster, UnsafeRecovery};
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use node::internal::NodeConfigInternals;
 use quorate::config::{ApplyOn, FileLogConfig};
 use quorate::engine::Engine;
 use quorate::{FileLog, NodeConfig};

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
+use node::internal::NodeInternals;
 use quorate::config::SnapshotSource;
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use consensus_api::{Index, Membership};
 use node::OpenBackup;
+use node::internal::{OpenBackupInternals, RecoveryInternals};
 use node::low_level::Applier;
 use quorate::admin::{EngineKind, NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use node::internal::NodeInternals;
 use quorate::changes::{ChangeError, ChangePosition};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use node::internal::NodeInternals;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Index, Snapshot};
 use quorate::{ApplyContext, Error, Node, NodeConfig, ReadLevel, StateMachine};

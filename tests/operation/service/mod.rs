@@ -10,6 +10,7 @@ mod timers;
 use std::path::Path;
 use std::time::Duration;
 
+use node::internal::NodeInternals;
 use quorate::disk::OnDisk;
 use quorate::health::{Problem, ProblemKind};
 use quorate::{Host, Node, NodeConfig, StateMachine};

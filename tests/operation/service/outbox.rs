@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use node::internal::NodeInternals;
 use quorate::health::ProblemKind::OutboxStuck;
 use quorate::outbox::Outbox;
 use quorate::{Node, StateMachine};

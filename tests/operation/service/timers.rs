@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use node::internal::NodeInternals;
 use quorate::health::ProblemKind::TimerLoop;
 use quorate::{Node, NodeId};
 use tests::wait::eventually;

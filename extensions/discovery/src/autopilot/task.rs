@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use consensus_api::health::Condition;
 use consensus_api::{ConnectionState, Error, Index, Membership, NodeId, Role, StateMachine};
+use node::internal::NodeInternals;
 use node::{HealthCheckGuard, Node, Status};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};

@@ -1,7 +1,7 @@
 //! The page `/metrics`: the series of etcd's alert rules and dashboard, and the gauges of the
 //! health model.
 
-use node::internal::{Exposition, MetricValue};
+use node::internal::{Exposition, MetricValue, NodeInternals};
 use program::usage::Usage;
 use quorate::runtime::Role;
 use tokio::task::spawn_blocking;

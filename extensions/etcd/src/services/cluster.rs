@@ -4,6 +4,7 @@
 //! addresses, so the state machine replicates the announcements.
 
 use coordination::Done;
+use node::internal::NodeInternals;
 use quorate::admin::Membership;
 use quorate::transport::{Address, ConnectionState};
 use quorate::{Error, NodeId, ReadLevel};

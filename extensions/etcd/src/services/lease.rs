@@ -7,6 +7,7 @@ use std::pin::Pin;
 
 use coordination::{Command, Done, LeaseId, Ticker};
 use futures::{Stream, StreamExt};
+use node::internal::NodeInternals;
 use quorate::ReadLevel;
 use tokio::time::sleep;
 use tonic::{Request, Response, Status, Streaming, async_trait};

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate::internal::NodeInternals;
 use quorate::machine::Index;
 use quorate::{Error, Node, Queryable, ReadLevel};
 

@@ -13,6 +13,7 @@ use consensus_api::{GroupId, NodeId, StateMachine};
 use futures::StreamExt;
 use futures::stream::iter;
 use node::Node;
+use node::internal::NodeInternals;
 
 use crate::error::Error;
 use crate::handle::Partitions;

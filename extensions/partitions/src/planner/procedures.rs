@@ -4,6 +4,7 @@
 //! *procedure* is an idempotent RPC between hosts.
 
 use consensus_api::{GroupId, NodeId};
+use node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

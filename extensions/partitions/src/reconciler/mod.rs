@@ -24,6 +24,7 @@ use consensus_api::{GroupId, Time};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use node::internal::NodeInternals;
 
 use crate::context::HostContext;
 use crate::error::Error;

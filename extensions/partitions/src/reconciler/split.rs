@@ -21,6 +21,7 @@ use futures::future::{Either, select};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
 use node::ReadLevel;
+use node::internal::NodeInternals;
 
 use crate::chunks::divide;
 use crate::erased::ShardHandle;

@@ -6,6 +6,7 @@
 
 use consensus_api::{Generation, GroupId, Index, Membership, NodeId, StateMachine};
 use futures::future::join_all;
+use node::internal::NodeInternals;
 use node::{Node, ReadLevel};
 use serde::{Deserialize, Serialize};
 

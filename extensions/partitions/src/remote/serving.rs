@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use client::{ClientAccess, ClientListener, ClientListenerConfig};
 use consensus_api::GroupId;
-use node::internal::Erased;
+use node::internal::{Erased, NodeInternals};
 use tokio::net::{TcpListener, ToSocketAddrs};
 
 use crate::admin::service::AdminService;

@@ -12,7 +12,7 @@ use consensus_api::internal::ignore_poison;
 use consensus_api::{Generation, GroupId, Index, NodeId, Role};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use node::internal::AnyNode;
+use node::internal::{AnyNode, NodeInternals};
 use node::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 

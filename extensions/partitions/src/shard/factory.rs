@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use consensus_api::{Failure, GroupId, OptionError};
-use node::internal::AnyNode;
+use node::internal::{AnyNode, NodeInternals};
 
 use crate::directory_lock::LockRelease;
 use crate::host_disk::HostDisk;

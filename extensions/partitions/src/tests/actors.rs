@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, NodeId};
+use node::internal::HostInternals;
 use node::{Host, NodeConfig};
 use storage_file::SharedFileLog;
 use testkit::Random;

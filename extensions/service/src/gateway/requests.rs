@@ -9,7 +9,7 @@ use axum::response::Response;
 use axum::routing::post;
 use bytes::Bytes;
 use credentials::internal::{LoadShedder, ResponseBudget};
-use quorate::internal::{INTERNAL_COMMAND, caught};
+use quorate::internal::{INTERNAL_COMMAND, NodeInternals, caught};
 use quorate::machine::{Index, SerdePayload};
 use quorate::runtime::{IdempotencyKey, KeyedError};
 use quorate::{Node, ReadLevel};

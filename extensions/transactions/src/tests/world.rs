@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use consensus_api::{Engine, NodeId, Queryable, Time};
 use node::{Host, NodeConfig};
+use quorate::internal::HostInternals;
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_partitions::Partitions;
 use storage_file::SharedFileLog;

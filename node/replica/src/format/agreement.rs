@@ -68,8 +68,7 @@ pub fn is_agreement(entry: &Entry) -> bool {
 impl ClusterVersion {
     /// Returns the body of the `Sessions` entry that agrees on this version. A cluster without an
     /// ID adopts the `id` in its first agreement entry.
-    #[doc(hidden)]
-    pub fn agreement(self, id: ClusterId) -> Bytes {
+    pub(crate) fn agreement(self, id: ClusterId) -> Bytes {
         Agreement {
             version: self,
             cluster_id: self.has_cluster_ids().then_some(id),

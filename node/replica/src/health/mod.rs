@@ -215,15 +215,13 @@ impl Health {
     }
 
     /// Returns the encoding for the client protocol.
-    #[doc(hidden)]
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         self.append_upgrade(postcard::to_stdvec(self).unwrap_or_default())
     }
 
     /// Decodes the result of [`encode`](Self::encode). Ignores further bytes, which later releases
     /// may append.
-    #[doc(hidden)]
-    pub fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
         let (health, rest) = postcard::take_from_bytes::<Self>(bytes)
             .map_err(|_| MessageError("an invalid health check"))?;
         Ok(health.with_upgrade(rest))

@@ -159,19 +159,6 @@ wire!(enum MoveReason {
     5 => Operator {},
 });
 
-#[doc(hidden)]
-impl PlacementStatus {
-    /// Appends the encoding that members and clients share.
-    pub fn encode(&self, out: &mut BytesMut) {
-        self.put(out);
-    }
-
-    /// Decodes the result of [`encode`](Self::encode).
-    pub fn decode(from: &mut Bytes) -> Result<Self, MessageError> {
-        Self::take(from)
-    }
-}
-
 /// The encoding of [`PlacementReport::round_trips`].
 type RoundTrips = Map<Plain, Nanoseconds>;
 

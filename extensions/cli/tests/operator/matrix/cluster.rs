@@ -8,6 +8,7 @@ use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
+use quorate::internal::{HostInternals, NodeInternals};
 use quorate::runtime::EngineChoice;
 use quorate::{
     ClientListener, FileLog, Host, MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft, StartError,

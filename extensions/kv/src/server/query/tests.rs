@@ -5,6 +5,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate::changes::ChangePosition;
+use quorate::internal::NodeInternals;
 use quorate::machine::{Index, LogTime};
 use quorate::{ApplyContext, StateMachine, local};
 use tokio::sync::RwLock;

@@ -9,6 +9,7 @@ use ::tests::ClusterSetup;
 use ::tests::wait::eventually;
 use consensus_api::{Index, StateMachine};
 use futures::FutureExt;
+use node::internal::HostInternals;
 use node::{Choice, Host, OnDisk};
 use quorate::Raft;
 use tokio::sync::oneshot;

@@ -1,5 +1,10 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
+mod methods;
+
+pub use self::methods::{
+    ClusterVersionInternals, HealthInternals, NodeConfigInternals, UpgradeInternals,
+};
 pub use crate::applier::comparison::{Marker, OnView};
 pub use crate::applier::disk::REPLACE_NODE;
 pub use crate::applier::initial_snapshot::{initial_version, write_initial_snapshot};

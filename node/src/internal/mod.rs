@@ -1,10 +1,18 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
+mod methods;
+
 pub use replica::internal::{
-    Activity, AdminRefusal, ArchiveReport, ClusterContinuation, SNAPSHOT_FAILED, UNIQUE_SESSION,
-    WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
+    Activity, AdminRefusal, ArchiveReport, ClusterContinuation, ClusterVersionInternals,
+    HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED, UNIQUE_SESSION, WritePipeline,
+    approximate, byte_size, caught, outline_of_engine, sentence,
 };
 
+pub use self::methods::{
+    AnyNodeInternals, BackupInfoInternals, BuilderInternals, GroupBuilderInternals,
+    HostBuilderInternals, HostInternals, NodeInternals, OnDiskInternals, OpenBackupInternals,
+    OpenRecoveryInternals, RecoveryInternals,
+};
 pub use crate::archive::entry_file::EntryFile;
 pub use crate::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
 pub use crate::archive::{Archive, ArchiveRange, ArchiveSurvey};
