@@ -4,8 +4,8 @@
 pub use client::internal::*;
 pub use consensus_api::internal::{program_name, set_program_name};
 pub use node::internal::{
-    CommandFinder, INTERNAL_COMMAND, LoggedCommand, NodeInternals, OpenBackupInternals,
-    RecoveryInternals, ServiceSignature, approximate, byte_size, caught,
+    CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
+    OpenBackupInternals, RecoveryInternals, ServiceSignature, approximate, byte_size, caught,
 };
 
 pub use crate::by_feature::{Features, SelectEngine};

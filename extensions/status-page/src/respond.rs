@@ -9,7 +9,6 @@ use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Version};
 use node::Health;
-use node::internal::NodeInternals;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 

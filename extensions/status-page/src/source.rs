@@ -102,7 +102,11 @@ impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
     }
 
     fn metric_families(&self) -> MetricsFuture<'_> {
-        Box::pin(async { Self::metric_families(self).await.unwrap_or_default() })
+        Box::pin(async {
+            NodeInternals::metric_families(self)
+                .await
+                .unwrap_or_default()
+        })
     }
 
     fn status(&self) -> Status {
