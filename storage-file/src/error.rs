@@ -98,7 +98,7 @@ impl DamagedLog {
             file: self.file.clone(),
             offset: self.offset,
             problem,
-            remedy,
+            remedy: remedy.map(Box::new),
         }
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct Dialer {
     /// The frames to send on this connection.
     pub(crate) outbox: Arc<Outbox>,
     /// The peer's outbox for large frames. The consensus connection opens and closes it, because
-    /// that connection shows whether the peer  is reachable.
+    /// that connection shows whether the peer is reachable.
     pub(crate) large_outbox: Arc<Outbox>,
     /// Whether an attempt has recorded a refusal since this dialer last found no listener.
     pub(crate) has_recorded_refusal: AtomicBool,

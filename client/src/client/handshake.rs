@@ -93,7 +93,7 @@ pub(crate) async fn client_handshake(
         .read_exact(&mut challenge[1..])
         .await
         .map_err(describe)?;
-    let key = secret.map(|secret| secret.proving_key());
+    let key = secret.map(credentials::Secret::proving_key);
     let mut response = Vec::new();
     if let Some(key) = &key {
         response.push(PROOF);

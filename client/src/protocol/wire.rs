@@ -436,7 +436,7 @@ fn put_error(error: &Error, out: &mut BytesMut) {
         Error::Stopped { cause } => put(STOPPED, 0, 0, &cause.to_string()),
         // The errors of a client that the member has used. They had no effect.
         Error::Unreachable { .. } | Error::HandshakeFailed { .. } => {
-            put(STOPPED, 0, 0, &error.explain().cause)
+            put(STOPPED, 0, 0, &error.explain().cause);
         }
         Error::SessionExpired { session } => {
             let offset = u64::from(session.offset);

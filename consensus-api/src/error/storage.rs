@@ -34,7 +34,7 @@ pub enum StorageError {
         /// The problem, and the entries concerned.
         problem: String,
         /// How the data comes back. `None` if no remedy of quorate's file storage applies.
-        remedy: Option<CorruptionRemedy>,
+        remedy: Option<Box<CorruptionRemedy>>,
     },
     /// The log belongs to another cluster, node or engine.
     Foreign {
@@ -56,9 +56,9 @@ pub enum StorageError {
         /// The property of the place that differs: `file number` or `volume`.
         property: &'static str,
         /// The value that the log has recorded.
-        recorded: u128,
+        recorded: String,
         /// The value at the current place.
-        current: u128,
+        current: String,
         /// The action that the operator should take.
         remedy: &'static str,
     },

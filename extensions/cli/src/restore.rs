@@ -8,7 +8,7 @@ use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup};
-use quorate::internal::{NamedBackup, OpenBackupInternals};
+use quorate::internal::NamedBackup;
 use quorate::offline::{self, BackupHistory, ENGINES, History, Loss, Until};
 use serde_json::json;
 

@@ -137,7 +137,7 @@ impl Explain for Error {
             Self::Encoding { what, problem } => Explanation::new(format!(
                 "{what} is not of the type that was expected, or cannot be encoded: {problem}"
             )),
-            Self::Refused { reason } => Explanation::new(reason).with_no_effect(),
+            Self::Refused { reason } => Explanation::new(reason),
             Self::Stopped => no_effect("this host has stopped", "use another host"),
             Self::TimedOut => no_effect(
                 "the transaction ran for longer than request_deadline",

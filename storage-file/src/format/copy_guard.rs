@@ -77,11 +77,11 @@ pub(crate) fn check(
     if (is_same_file && is_same_volume) || is_moved || recorded.store != store {
         return Ok(());
     }
-    let moved = |property, recorded, current, remedy| StorageError::Moved {
+    let moved = |property, recorded: u128, current: u128, remedy| StorageError::Moved {
         path: directory.path().to_owned(),
         property,
-        recorded,
-        current,
+        recorded: recorded.to_string(),
+        current: current.to_string(),
         remedy,
     };
     if is_same_file {

@@ -340,7 +340,7 @@ fn damaged(file: PathBuf, offset: u64, fault: &str) -> StorageError {
         file,
         offset,
         problem: fault.to_owned(),
-        remedy: Some(CorruptionRemedy::ReplaceSnapshot),
+        remedy: Some(Box::new(CorruptionRemedy::ReplaceSnapshot)),
     }
 }
 

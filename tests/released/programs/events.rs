@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 use quorate::changes::ChangePosition;
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::disk::DiskError;
+use quorate::internal::NodeInternals;
 use quorate::local::LocalNetwork;
 use quorate::machine::{Index, Json, LogTime, Member, Payload, SessionId};
 use quorate::outbox::{Delivery, Outbox, OutboxQueue};

@@ -163,7 +163,7 @@ impl RosterProtocol {
     /// Runs the caller's side after the preambles and the TLS handshake.
     async fn request(&self, mut socket: ByteStream) -> io::Result<Response> {
         let mut nonce = [0; NONCE_BYTES];
-        let key = self.secret.as_ref().map(|secret| secret.proving_key());
+        let key = self.secret.as_ref().map(Secret::proving_key);
         getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
         socket
             .write_all(&[nonce, proof(key.as_ref(), Side::Caller, &nonce, PREAMBLE)].concat())

@@ -6,7 +6,7 @@
 //! copied:   a database
 //! ```
 //! The content before a hash is a multiple of 512 bytes long, so the file's length shows whether it
-//! has a hash. A [`padded_backup`] is also accepted.
+//! has a hash.
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
@@ -17,7 +17,6 @@ use sha2::{Digest, Sha256};
 use super::bolt::Reader;
 use super::import::Imported;
 use super::{damaged, truncated};
-use crate::format::padded_backup;
 
 /// The cluster name for a file that records none.
 const UNNAMED: &str = "(etcd)";
@@ -66,15 +65,6 @@ fn convert(
     } else {
         file_bytes
     };
-    if padded_backup::is_padded_backup(&mut file)? {
-        if !has_hash {
-            return Err(truncated());
-        }
-        let mut backup = padded_backup::backup(file, content_bytes)?.ok_or_else(truncated)?;
-        io::copy(&mut backup, out)?;
-        out.flush()?;
-        return Ok(Vec::new());
-    }
     // Check the format first, so that an unrelated file is not reported as damaged just because its
     // length suggests a hash.
     Reader::open(&mut file, content_bytes)?;

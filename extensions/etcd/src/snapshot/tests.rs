@@ -11,9 +11,9 @@ use coordination::{
 use prost::Message;
 use quorate::admin::NewCluster;
 use quorate::backup::{BackupInfo, restore_backup};
-use quorate::local::{LocalNetwork, MemoryLog};
+use quorate::local::MemoryLog;
 use quorate::machine::{Index, LogTime, Snapshot};
-use quorate::{ApplyContext, Node, NodeId, Raft, StateMachine};
+use quorate::{ApplyContext, NodeId, Raft, StateMachine};
 use sha2::{Digest, Sha256};
 
 use super::bolt::{Bucket, Reader, Writer};
@@ -401,7 +401,6 @@ fn invalid_file_error_names_cause() {
         (&flipped[..], "SHA-256"),
         (&file[..file.len() - 1], "ends early"),
         (&file[..file.len() - 512], "ends early"),
-        (&crate::format::padded_backup::MAGIC[..], "ends early"),
         (&[][..], "not a snapshot"),
         (&[1; 544][..], "not a snapshot"),
         (&other[..], "not a snapshot"),
@@ -435,27 +434,6 @@ async fn backup_from_snapshot_is_deterministic_and_restorable() {
     let info = BackupInfo::read(Cursor::new(backup.clone())).await.unwrap();
     assert_eq!(info.version.machine, state.machine_version());
     assert_eq!(restored(backup).await.store.digest(), state.store.digest());
-}
-
-#[tokio::test]
-async fn padded_backup_is_restored() {
-    let builder = Node::builder("old", 1, [1], random_state(4, 20)).engine::<Raft>();
-    let node = builder
-        .storage(MemoryLog::new())
-        .transport(LocalNetwork::new().transport(1))
-        .start()
-        .unwrap();
-    let mut file = Vec::new();
-    node.backup(&mut file).await.unwrap();
-    let padding = (file.len() + 2).next_multiple_of(512) - file.len();
-    file.resize(file.len() + padding - 2, 0);
-    file.extend((padding as u16).to_le_bytes());
-    assert_eq!(
-        restored(backup_of(&with_hash(file)).unwrap())
-            .await
-            .digest(),
-        random_state(4, 20).digest()
-    );
 }
 
 #[test]
