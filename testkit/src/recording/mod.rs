@@ -40,8 +40,6 @@ const FORMAT: u64 = 1;
 pub struct Recording {
     title: String,
     command: String,
-    /// The time of `at: 0`, in microseconds since 1970. `None` for simulated time.
-    began: Option<u64>,
     left_out: u64,
     nodes: BTreeSet<u64>,
     events: VecDeque<Event>,
@@ -62,7 +60,6 @@ impl Recording {
         Self {
             title: String::new(),
             command: String::new(),
-            began: None,
             left_out: 0,
             nodes: BTreeSet::new(),
             events: VecDeque::new(),
@@ -74,11 +71,6 @@ impl Recording {
     /// Sets the title, and the shell command that reproduces the run. `command` may be empty.
     pub fn entitle(&mut self, title: impl Into<String>, command: impl Into<String>) {
         (self.title, self.command) = (title.into(), command.into());
-    }
-
-    /// Sets the start time, in microseconds since 1970. The viewer then shows times of day, in UTC.
-    pub const fn set_beginning(&mut self, micros: u64) {
-        self.began = Some(micros);
     }
 
     /// Appends an event, which must not be earlier than the last event.
@@ -117,7 +109,6 @@ impl Recording {
             format: FORMAT,
             title: &self.title,
             command: &self.command,
-            began: self.began,
             nodes: &self.nodes,
             left_out: self.left_out,
             from: self.events.front().map(|event| event.at),
@@ -145,8 +136,6 @@ struct Header<'a> {
     title: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     command: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    began: Option<u64>,
     nodes: &'a BTreeSet<u64>,
     left_out: u64,
     #[serde(skip_serializing_if = "Option::is_none")]

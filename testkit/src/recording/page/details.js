@@ -25,7 +25,7 @@ function wordsOf(event) {
     case "drop": return `→ node ${event.peer}, not delivered: ${text}: ${begin?.text ?? ""}`;
     case "write": return `writes ${[entries && `${entries} of ${event.term}`, text].filter(Boolean).join("; ") || "how far it has committed"}`;
     case "durable": return `is durable: ${begin ? wordsOf(begin).replace(/^writes /, "") : "an earlier write"}`;
-    case "commit": return header.began ? text : `knows as committed: ${entries}`;
+    case "commit": return `knows as committed: ${entries}`;
     case "apply": return `applies ${entries}`;
     case "snapshot": return `snapshot of all up to entry ${event.last} ${text}`;
     case "request": return `is asked: ${text}`;

@@ -83,7 +83,6 @@ function standingAt(place) {
     if (kind === "write") know(node, "log", upto);
     if (kind === "commit") know(node, "commit", upto);
     if (kind === "apply" || (kind === "snapshot" && events[i].text === "restored")) know(node, "applied", upto);
-    if (role && header.began) know(node, "commit", upto);
   }
   return standing;
 }
@@ -110,13 +109,10 @@ function causesOf(event) {
   return causes;
 }
 
-/** Formats a time: in seconds, or for real nodes as the time of day in UTC. */
+/** Formats a time in seconds. */
 function clock(at) {
   const micros = String(Math.floor(at % 1e6)).padStart(6, "0");
-  if (!header.began) return `${Math.floor(at / 1e6)}.${micros} s`;
-  const real = header.began + at;
-  const second = new Date(Math.floor(real / 1e6) * 1000).toISOString().slice(11, 19);
-  return `${second}.${String(Math.floor(real % 1e6)).padStart(6, "0")}`;
+  return `${Math.floor(at / 1e6)}.${micros} s`;
 }
 
 /** Formats a duration. */

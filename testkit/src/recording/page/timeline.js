@@ -82,14 +82,13 @@ function drawAxis({ to, width, height, colour }) {
   const step = Math.max(1, [1, 2, 5, 10].map((by) => by * power).find((by) => by >= about));
   to.strokeStyle = colour("line");
   to.fillStyle = colour("quiet");
-  const began = header.began ?? 0;
-  for (let at = Math.ceil((view.from + began) / step) * step - began; at <= view.to; at += step) {
+  for (let at = Math.ceil(view.from / step) * step; at <= view.to; at += step) {
     const x = Math.round(xOf(at)) + 0.5;
     to.beginPath();
     to.moveTo(x, 16);
     to.lineTo(x, height);
     to.stroke();
-    const text = began ? clock(at).slice(0, step < 1e3 ? 15 : step < 1e6 ? 12 : 8) : `${Number((at / 1e6).toFixed(6))} s`;
+    const text = `${Number((at / 1e6).toFixed(6))} s`;
     to.fillText(text, Math.min(x + 3, width - to.measureText(text).width), 8);
   }
 }
