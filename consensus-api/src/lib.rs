@@ -105,6 +105,7 @@ pub mod health;
 pub mod internal;
 mod log;
 mod membership;
+mod mutation;
 // Public only because its path is released. Import it from `internal`.
 mod options;
 mod poison;

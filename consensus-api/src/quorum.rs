@@ -4,7 +4,7 @@
 //! property.
 
 use crate::NodeId;
-use crate::internal::mutation::mutated;
+use crate::mutation::mutated;
 
 /// Returns the size of a majority of `members`: more than half. For 0 members the result is 1,
 /// which can never be reached.

@@ -16,7 +16,7 @@
 //!   packet, write and clock.
 //! * [`workbench`]: bare engines, driven by random choices, by a script ([`transcript`]), or by a
 //!   model checker ([`workbench::search`]).
-//! * [`recording`]: the events of a simulated run or of real nodes, and an HTML viewer for them.
+//! * [`recording`]: the events of a simulated run, and an HTML viewer for them.
 //! * [`conformance`]: suites that check an engine, a storage, a transport or a state machine
 //!   against the contract of its trait.
 //!

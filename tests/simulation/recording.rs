@@ -124,7 +124,7 @@ fn page_supports_navigation_and_filters() {
     let Some(mut browser) = Browser::start("page_supports_navigation_and_filters") else {
         return;
     };
-    let (run_, _) = recorded(1, 20_000);
+    let (run_, _) = recorded(1, usize::MAX);
     let recording = run_.recorded.unwrap();
     let count = |kinds: &[Kind]| {
         recording

@@ -8,7 +8,12 @@ use crate::tree::{Source, files};
 const MAY_BE_HIDDEN: [&str; 2] = ["pub mod internal", "#[macro_export]"];
 
 fn violations(source: &Source) -> Vec<String> {
-    let lines: Vec<&str> = source.text.lines().collect();
+    // The unit tests at the end of a file may quote such items.
+    let lines = source
+        .text
+        .lines()
+        .take_while(|line| *line != "mod tests {");
+    let lines: Vec<&str> = lines.collect();
     let mut found = Vec::new();
     let mut is_in_macro = false;
     for (at, line) in lines.iter().enumerate() {

@@ -30,7 +30,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE, lock};
 use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
-use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
@@ -253,10 +252,7 @@ impl Shared {
     }
 
     fn query_boxed(&self, level: ReadLevel, query: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
-        Box::pin(
-            self.query(level, query)
-                .map_err(move |error| name_index(level, error)),
-        )
+        Box::pin(self.query(level, query))
     }
 
     fn close_boxed(&self) -> BoxFuture<'_, Result<(), Error>> {
@@ -460,6 +456,8 @@ impl Shared {
     async fn query(&self, level: ReadLevel, query: Bytes) -> Result<Bytes, Error> {
         let first = self.reads.fetch_add(1, Ordering::Relaxed);
         let mut attempts = self.attempts_from(first);
+        // Such a deadline may pass while a healthy member still waits for the read's index.
+        let has_short_deadline = attempts.time_left() < self.config.attempt_timeout;
         loop {
             let result = self
                 .attempt(
@@ -473,8 +471,11 @@ impl Shared {
             match result {
                 Ok(Reply::Query(response)) => return Ok(response),
                 Ok(Reply::Session(..)) | Err(Error::OutcomeUnknown { .. }) => {
-                    self.prepare_retry(attempts.silence_error(), &mut attempts)
-                        .await?;
+                    let mut error = attempts.silence_error();
+                    if has_short_deadline && attempts.time_left().is_zero() {
+                        error = name_index(level, error);
+                    }
+                    self.prepare_retry(error, &mut attempts).await?;
                 }
                 Err(error) => self.prepare_retry(error, &mut attempts).await?,
             }

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::internal::mutation::mutated;
+use crate::mutation::mutated;
 use crate::{Effects, Index, ReadId, Refusal, Time, UnhashedTime};
 
 /// A sequence number for the reads of a leader's term. A message carries the newest number and its

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
-use crate::internal::mutation::mutated;
+use crate::mutation::mutated;
 use crate::{
     Effects, Entry, Generation, Index, Invariants, LogSummary, Membership, Op, Run, SnapshotMark,
     Time, Timing, UnhashedTime, WriteSeq,

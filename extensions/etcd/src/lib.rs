@@ -34,15 +34,14 @@
 //! The module `server` accepts connections and routes requests to `services`, through the memory
 //! budgets of `intake`. The services share a `member`, which wraps the node, and the framing and
 //! errors in `grpc`. `state` and `accounts` are the state machine, and `snapshot` converts it to
-//! and from etcd's file format. `format` has the other stored formats. `gateway` translates JSON
-//! requests into calls of the same services.
+//! and from etcd's file format. `gateway` translates JSON requests into calls of the same
+//! services.
 //!
 //! The store has etcd's semantics, so this crate only translates: messages into commands and
 //! queries, and errors into etcd's codes and texts, which clients compare exactly.
 
 mod accounts;
 mod config;
-mod format;
 mod gateway;
 mod grpc;
 mod intake;

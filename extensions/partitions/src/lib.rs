@@ -20,7 +20,6 @@
 //! | `export`, `import` | The image of a partition, for backups. |
 //! | `admin` | The requests of operators, in the same process or on the client port. |
 //! | [`backup`] | The steps of a backup and of a restore. |
-//! | `format` | The stored formats of shards and backups. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
 //! | `map_manager`, `gossip` | Running this host's replica of the map, and fetching maps from other hosts. |
 //! | `reconciler` | Executing the steps of splits and moves. |
@@ -51,7 +50,6 @@ mod disk_partition;
 mod erased;
 mod error;
 mod export;
-mod format;
 mod gossip;
 mod handle;
 mod host_disk;

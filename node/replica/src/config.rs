@@ -92,8 +92,9 @@ options! {
         /// Timeout of a request, including the wait for a leader. It must be at least
         /// `election_timeout_max`. A proposal that times out in flight fails with
         /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Any other request fails with
-        /// [`NoLeader`](consensus_api::Error::NoLeader), or with
-        /// [`Lagging`](consensus_api::Error::Lagging) if it waited for the state machine.
+        /// [`NoLeader`](consensus_api::Error::NoLeader), with
+        /// [`IndexNotReached`](consensus_api::Error::IndexNotReached) if it waited for an index, or
+        /// with [`Lagging`](consensus_api::Error::Lagging) if it waited for the state machine.
         #[doc(alias = "timeout")]
         request_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
         /// Timeout of a membership change, including the catch-up of new members. A change that

@@ -63,8 +63,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// keeps running, so shut it down afterwards.
     ///
     /// # Errors
-    /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`], with the unreachable
-    /// voters, if no majority of the remaining voters responds.
+    /// As for [`add_learner`](Self::add_learner). Also [`Error::WouldLoseQuorum`], with the
+    /// unreachable voters, if no majority of the remaining voters responds.
     pub async fn remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.administer(AdminRequest::Remove { node: node.into() })
             .await

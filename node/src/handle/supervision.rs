@@ -12,8 +12,8 @@ use crate::handle::Node;
 use crate::handle::request::Request;
 
 impl<S: StateMachine, D> Node<S, D> {
-    /// Logs a warning for operators, and adds it to [`Status::warnings`](crate::Status::notes). It is
-    /// meant for tasks that run beside the node.
+    /// Logs a warning for operators, and adds it to [`Status::warnings`](crate::Status::warnings).
+    /// It is meant for tasks that run beside the node.
     pub fn warn(&self, warning: impl Into<String>) {
         // A stopped node needs no warning.
         let _ = self.shared().send(Request::Warn(warning.into()));

@@ -112,10 +112,23 @@ async fn read_at_missing_index_names_that_index() {
         index,
         waited: Duration::ZERO,
     };
-    for member in [failing(&reported, Duration::ZERO, false), Arc::new(Silent)] {
-        let result = client_of([member])
-            .query_at(ReadLevel::AtLeast(index), &())
-            .await;
-        assert_eq!(result, Err(Error::IndexNotReached { index, waited }));
-    }
+    let result = client_of([failing(&reported, Duration::ZERO, false)])
+        .query_at(ReadLevel::AtLeast(index), &())
+        .await;
+    assert_eq!(result, Err(Error::IndexNotReached { index, waited }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_without_reply_names_index_only_if_member_may_still_wait() {
+    let index = Index(99);
+    let level = ReadLevel::AtLeast(index);
+    let result = client_of([Arc::new(Silent)]).query_at(level, &()).await;
+    assert!(matches!(result, Err(Error::NoLeader { .. })), "{result:?}");
+
+    let waited = Duration::from_secs(2);
+    let member: Arc<dyn Endpoint> = Arc::new(Silent);
+    let config = ClientConfig::default().request_timeout(waited);
+    let client = Client::<Sum>::with_config([(NodeId(1), member)], config);
+    let result = client.query_at(level, &()).await;
+    assert_eq!(result, Err(Error::IndexNotReached { index, waited }));
 }

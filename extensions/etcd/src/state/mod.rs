@@ -4,6 +4,7 @@
 //! The *store* holds the keys, their history and the leases. The *accounts* are the users, roles
 //! and permissions. *Log time* is the timestamp of a log entry, which is equal on all members.
 
+mod format;
 pub(crate) mod quotas;
 pub(crate) mod tokens;
 
@@ -20,9 +21,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::accounts::{AccountChange, AccountRefusal, Accounts, Caller};
-pub use crate::format::state_snapshot::StateSnapshot;
-use crate::format::state_snapshot::{encoded, read_header};
 use crate::metrics::Meters;
+pub use crate::state::format::StateSnapshot;
+use crate::state::format::{encoded, read_header};
 use crate::state::quotas::Quotas;
 pub use crate::state::tokens::TokenExtension;
 use crate::state::tokens::{ExtendedTokens, TokenId};

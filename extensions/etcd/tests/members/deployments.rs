@@ -2,7 +2,7 @@
 //! TLS and limits.
 
 use std::fs;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -330,15 +330,14 @@ async fn bitnami_configuration_keeps_generated_certificate() {
     assert_eq!(certificate(&deploy(machine, settings, SECURE).await), first);
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
-async fn debian_configuration_notifies_abstract_socket() {
-    use std::os::linux::net::SocketAddrExt;
-    let mut machine = Machine::alone();
-    let address = SocketAddr::from_abstract_name(&machine.notify_socket).unwrap();
-    machine.notifications = UnixDatagram::bind_addr(&address).unwrap();
-    machine.notify_socket.insert(0, '@');
-    deploy(machine, include_str!("deployments/debian.txt"), PLAIN).await;
+async fn debian_configuration_notifies_systemd() {
+    deploy(
+        Machine::alone(),
+        include_str!("deployments/debian.txt"),
+        PLAIN,
+    )
+    .await;
 }
 
 #[tokio::test]

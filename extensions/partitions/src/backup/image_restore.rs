@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncSeek};
 
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::{AdminRequest, RestoreStep};
+use crate::backup::format::Record;
 use crate::backup::restore::{Records, RestoreTarget, check_may_restore, for_each};
 use crate::backup::{Error, Restored, Summary};
-use crate::format::backup::Record;
 use crate::key::Key;
 use crate::mutation::mutated;
 use crate::span::Span;

@@ -8,11 +8,11 @@ use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::AdminRequest;
+use crate::backup::format::{Header, Record, Writer};
 use crate::backup::image_restore::ImageRestore;
 use crate::backup::restore::restore_onto;
 use crate::backup::{Error, Restored, Summary};
 use crate::export::Export;
-use crate::format::backup::{Header, Record, Writer};
 use crate::handle::Partitions;
 use crate::partition::Partition;
 

@@ -9,6 +9,7 @@
 //! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
 //! at one point of its log. A *span* is a partition's key range or hash slot.
 
+pub(crate) mod format;
 mod image_restore;
 pub(crate) mod images;
 pub(crate) mod restore;
@@ -27,7 +28,7 @@ use thiserror::Error;
 use tokio::io::AsyncRead;
 
 pub use self::restore::Restored;
-use crate::format::backup::Reader;
+use crate::backup::format::Reader;
 use crate::span::Span;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.

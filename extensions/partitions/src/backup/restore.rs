@@ -21,8 +21,8 @@ use node::BackupError;
 use tokio::io::{AsyncRead, AsyncSeek, AsyncSeekExt};
 
 use crate::admin::PartitionsAdmin;
+use crate::backup::format::{Reader, Record};
 use crate::backup::{Error, Summary};
-use crate::format::backup::{Reader, Record};
 use crate::key::Key;
 use crate::span::Span;
 

@@ -9,7 +9,7 @@ use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
 
 use super::{Error, Summary};
-use crate::format::backup::{Header, Reader, Record, Writer};
+use crate::backup::format::{Header, Reader, Record, Writer};
 use crate::image::Image;
 use crate::{Key, KeyRange, Span};
 

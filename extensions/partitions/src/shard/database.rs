@@ -2,7 +2,7 @@
 //! transactions of the user's database, so a crash never separates them from the user's data.
 //!
 //! ```text
-//!  key u32::MAX            the head record, see `format::shard`
+//!  key u32::MAX            the head record, see `shard::format`
 //!  key u32::MAX - 1 - n    bucket n of the responses
 //! ```
 //!
@@ -23,11 +23,11 @@ use consensus_api::internal::database::{
 use consensus_api::internal::{Cancellation, lock};
 use consensus_api::{Failure, Index, LogTime};
 
-use crate::format::shard::{Head, decode_head, encode_head};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::apply::{Applying, UserState};
 use crate::shard::backend::Disk;
+use crate::shard::format::{Head, decode_head, encode_head};
 use crate::shard::metadata::Metadata;
 use crate::shard::request::ShardCommand;
 use crate::shard::responses::{BUCKETS, Responses};

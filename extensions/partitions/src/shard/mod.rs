@@ -16,6 +16,7 @@ pub(crate) mod backend;
 pub(crate) mod contents;
 pub(crate) mod database;
 pub(crate) mod factory;
+mod format;
 pub(crate) mod import;
 pub(crate) mod metadata;
 pub(crate) mod once;

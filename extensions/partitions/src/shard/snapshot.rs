@@ -1,13 +1,13 @@
-//! The snapshot of a [`Shard`] in memory, which [`format::shard`](crate::format::shard) specifies. The
+//! The snapshot of a [`Shard`] in memory, which [`shard::format`](crate::shard::format) specifies. The
 //! *sealed half* is the state that a split has set aside, until its new group has received it.
 
 use std::io::{self, Read, Write};
 
 use consensus_api::{Failure, SerdeSnapshot, Snapshot};
 
-use crate::format::shard::{read_header, read_part, write_header, write_part};
 use crate::mutation::mutated;
 use crate::partition::Partition;
+use crate::shard::format::{read_header, read_part, write_header, write_part};
 use crate::shard::metadata::Metadata;
 use crate::shard::responses::Responses;
 use crate::shard::{Shard, Storage, read_only};

@@ -11,6 +11,5 @@ pub(crate) mod agreement;
 pub(crate) mod hard_state;
 pub(crate) mod request_header;
 pub(crate) mod reserved_sessions;
-pub(crate) mod snapshot_extension;
 pub(crate) mod snapshot_header;
 pub(crate) mod unique_session;

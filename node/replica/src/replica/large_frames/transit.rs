@@ -90,18 +90,23 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Corrects the errors of the requests that have timed out behind an entry in transit. A quorum
-    /// is reachable, so [`Error::NoLeader`] would mislead.
+    /// is reachable and the entry exists, so [`Error::NoLeader`] and [`Error::IndexNotReached`] would
+    /// mislead.
     fn correct_timeouts(&mut self) {
+        let in_transit = self.transit.highest();
         let writes = self.requests.proposals.failed.iter_mut();
         let reads = self.requests.reads.failed.iter_mut();
         let errors = writes.map(|(_, error)| error);
         for error in errors.chain(reads.map(|(_, error)| error)) {
-            if let Error::NoLeader {
-                waited,
-                removed: None,
-            } = *error
-            {
-                *error = Error::Lagging { waited };
+            match *error {
+                Error::NoLeader {
+                    waited,
+                    removed: None,
+                } => *error = Error::Lagging { waited },
+                Error::IndexNotReached { index, waited } if index <= in_transit => {
+                    *error = Error::Lagging { waited }
+                }
+                _ => {}
             }
         }
     }

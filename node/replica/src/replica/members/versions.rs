@@ -347,7 +347,12 @@ impl Versions {
             self.changes += 1;
         }
         self.track_agreement_wait(cx.now, cx.config.request_timeout);
-        if has_no_peers {
+        // After a restart, the agreement on the baseline is usually in the log, and only its commit
+        // is unknown. A host would query the members of each of its groups for nothing.
+        let awaits_commit = cx.engine_status.role != Role::Peer
+            && cx.engine_status.leader.is_none()
+            && ClusterVersion::BASELINE.covers(self.offered());
+        if has_no_peers || awaits_commit {
             return None;
         }
         if self.query_at <= cx.now {

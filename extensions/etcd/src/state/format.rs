@@ -1,4 +1,9 @@
 //! [`StateSnapshot`], and its encoding in the node's snapshots and backups.
+//!
+//! | format | fixture in `tests/released/data` |
+//! |---|---|
+//! | without limits, by 0.1.1 | `0896e3d/etcd-raft.tar.xz` |
+//! | with limits | `c346846/etcd-raft.tar.xz` |
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -19,6 +19,9 @@
 //!  1  the agreed version, the metadata, the times of the responses
 //!  2  the same, then the group of the last abandoned split
 //! ```
+//!
+//! `tests/released/data/0896e3d/partitions.tar.xz` has snapshots of format 1. `src/tests/data/a999b19a`
+//! has a snapshot of format 2, and a head record of format 1.
 
 use std::io::{self, Read, Write};
 

@@ -1,6 +1,9 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
-pub mod mutation;
+/// Seeded bugs for mutation testing.
+pub mod mutation {
+    pub use crate::mutation::*;
+}
 
 pub use crate::dedup::recent_requests::{RecentRequests, RequestState};
 pub use crate::dedup::table::DedupTable;
