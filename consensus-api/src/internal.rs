@@ -30,3 +30,24 @@ pub use crate::retry::policy::Retry;
 pub use crate::retry::slow_targets::SlowTargets;
 pub use crate::state_machine::cancellation::{Cancellation, Guarded};
 pub use crate::state_machine::database;
+
+/// Defines the module `mutation` of an extension. Its switch `ON` exists only in the extension's
+/// unit tests, so that no other crate needs a feature for the extension's bugs.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! mutation_module {
+    () => {
+        mod mutation {
+            #[cfg(not(test))]
+            pub(crate) use $crate::internal::mutation::mutated;
+
+            #[cfg(test)]
+            thread_local!(pub(crate) static ON: std::cell::Cell<Option<&'static str>> = Default::default());
+
+            #[cfg(test)]
+            pub(crate) fn mutated(name: &str) -> bool {
+                ON.get() == Some(name)
+            }
+        }
+    };
+}

@@ -115,6 +115,7 @@ mod program_name;
 pub mod quorum;
 pub mod record;
 mod retry;
+mod snapshot_macro;
 mod state_machine;
 mod storage;
 mod transport;

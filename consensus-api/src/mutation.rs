@@ -24,27 +24,6 @@ pub fn mutated(name: &str) -> bool {
         .is_some_and(|on| on == name)
 }
 
-/// Defines the module `mutation` of an extension. Its switch `ON` exists only in the extension's
-/// unit tests, so that no other crate needs a feature for the extension's bugs.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! mutation_module {
-    () => {
-        mod mutation {
-            #[cfg(not(test))]
-            pub(crate) use $crate::internal::mutation::mutated;
-
-            #[cfg(test)]
-            thread_local!(pub(crate) static ON: std::cell::Cell<Option<&'static str>> = Default::default());
-
-            #[cfg(test)]
-            pub(crate) fn mutated(name: &str) -> bool {
-                ON.get() == Some(name)
-            }
-        }
-    };
-}
-
 #[cfg(feature = "mutations")]
 pub use switches::mutate;
 

@@ -9,9 +9,9 @@ use tokio_rustls::rustls::server::ParsedCertificate;
 use crate::tls::provider;
 
 /// The remedy when a certificate is expected.
-const GIVE_CERTIFICATE: &str = "give what begins with -----BEGIN CERTIFICATE----- on a line of its own; `openssl pkcs12` and `openssl pkcs7` convert a bundle";
+const GIVE_CERTIFICATE: &str = "give the whole file that begins with -----BEGIN CERTIFICATE-----, in UTF-8 and with its line breaks; `openssl pkcs12` and `openssl pkcs7` convert a bundle";
 /// The remedy when a private key is expected.
-const GIVE_KEY: &str = "give what begins with -----BEGIN PRIVATE KEY----- on a line of its own; `openssl pkey -in FILE -out NEW_FILE` removes a password";
+const GIVE_KEY: &str = "give the whole file that begins with -----BEGIN PRIVATE KEY-----, in UTF-8 and with its line breaks; `openssl pkey -in FILE -out NEW_FILE` removes a password";
 
 /// Parses all certificates in a file. `what` names the file in errors.
 ///
@@ -25,10 +25,13 @@ pub fn certificates(
     if ParsedCertificate::try_from(&der).is_ok() {
         return Ok(vec![der.into_owned()]);
     }
-    let found: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(lines(bytes).as_bytes()).collect();
+    let text = lines(bytes);
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let error = match found {
         Ok(found) if !found.is_empty() => return Ok(found),
+        Ok(_) if PrivateKeyDer::from_pem_slice(text.as_bytes()).is_ok() => {
+            return Err(exchanged(what, "a private key"));
+        }
         Ok(_) => Error::NoItemsFound,
         Err(error) => error,
     };
@@ -49,8 +52,23 @@ pub fn private_key(bytes: &[u8], what: &str) -> Result<PrivateKeyDer<'static>, T
     {
         return Ok(der.clone_key());
     }
-    PrivateKeyDer::from_pem_slice(lines(bytes).as_bytes())
-        .map_err(|error| unreadable(what, &error, "private key without a password", GIVE_KEY))
+    let text = lines(bytes);
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| {
+        // A file with a certificate may also hold an encrypted key.
+        if !text.contains("PRIVATE KEY-----")
+            && CertificateDer::from_pem_slice(text.as_bytes()).is_ok()
+        {
+            exchanged(what, "a certificate")
+        } else {
+            unreadable(what, &error, "private key without a password", GIVE_KEY)
+        }
+    })
+}
+
+fn exchanged(what: &str, found: &str) -> TransportError {
+    TransportError(format!(
+        "{what} cannot be read as PEM: it holds only {found}; check that the files of the certificate and the key are not exchanged"
+    ))
 }
 
 /// Returns the lines of a file without indentation and comments. rustls silently skips a section
@@ -188,14 +206,26 @@ mod tests {
     }
 
     #[test]
+    fn exchanged_certificate_and_key_are_named() {
+        let [(certificate, _), (key, _)] = generate();
+        assert_eq!(
+            certificates(key.as_bytes(), "it").unwrap_err().0,
+            exchanged("it", "a private key").0
+        );
+        assert_eq!(
+            private_key(certificate.as_bytes(), "it").unwrap_err().0,
+            exchanged("it", "a certificate").0
+        );
+    }
+
+    #[test]
     fn wrong_content_is_refused_with_cause_and_remedy() {
         let [(certificate, certificate_der), (key, key_der)] = generate();
         let labelled =
             |label: &str| format!("-----BEGIN {label}-----\nMIIB\n-----END {label}-----\n");
         let pkcs_12 = [0x30, 0x82, 1, 0, 2, 1, 3, 0x30];
         for (saved, cause) in [
-            (key.as_bytes(), "it holds no certificate"),
-            (&key_der, "it holds no certificate"),
+            (&key_der[..], "it holds no certificate"),
             (
                 labelled("CERTIFICATE REQUEST").as_bytes(),
                 "it holds no certificate",
@@ -213,8 +243,7 @@ mod tests {
         let no_key = "it holds no private key without a password";
         let old_password = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nMIIB\n-----END RSA PRIVATE KEY-----";
         for (saved, cause) in [
-            (certificate.as_bytes(), no_key),
-            (&certificate_der, no_key),
+            (&certificate_der[..], no_key),
             (labelled("ENCRYPTED PRIVATE KEY").as_bytes(), no_key),
             (labelled("OPENSSH PRIVATE KEY").as_bytes(), no_key),
             (&pkcs_12, no_key),

@@ -418,18 +418,20 @@ fn remote_query_during_outage_returns_most_informative_error() {
 
 #[test]
 fn remote_command_on_full_disks_returns_that_cause() {
-    let mut world = super::retries::world_with_full_disks();
-    let ports = Ports::default();
-    ports.open_all(&mut world.sim);
-    let outcomes = world.on(4, async move |actor| {
-        let client = ports.connect(&actor.process, u64::MAX).await.unwrap();
-        let append = || Append(vec!["a".into()], 2);
-        [
-            client.propose(append()).await,
-            client.propose_at_most_once(append()).await,
-        ]
-    });
-    for outcome in outcomes {
+    // Each request gets its own cluster, because the logs free some space after a minute.
+    for is_exactly_once in [true, false] {
+        let mut world = super::retries::world_with_full_disks();
+        let ports = Ports::default();
+        ports.open_all(&mut world.sim);
+        let outcome = world.on(4, async move |actor| {
+            let client = ports.connect(&actor.process, u64::MAX).await.unwrap();
+            let append = Append(vec!["a".into()], 2);
+            if is_exactly_once {
+                client.propose(append).await
+            } else {
+                client.propose_at_most_once(append).await
+            }
+        });
         assert_eq!(outcome, Err(Error::unavailable("the disk is full")));
     }
 }

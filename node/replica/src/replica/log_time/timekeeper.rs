@@ -276,9 +276,11 @@ impl Timekeeper {
         let corrected = if let Some(log_median) = self.median_log_time(now, members)
             && log_median.is_majority
             && log_median.offset.ahead_of(log).saturating_abs() > RESYNC_MICROS
+            && wall_median.offset.ahead_of(log_median.offset) < STEP_MICROS
         {
             // Either this member's monotonic clock stood still, as on a suspended machine, or it
-            // set its log time from too few reports.
+            // set its log time from too few reports. Log times that are themselves about to step
+            // are not adopted, because that would undo this member's step.
             log_median.offset
         } else if behind >= STEP_MICROS {
             wall_median.offset

@@ -199,6 +199,20 @@ fn log_time_after_clock_jump_slews_by_10_percent() {
 }
 
 #[test]
+fn step_is_kept_while_reported_log_times_precede_it() {
+    let week = 7 * 24 * HOUR;
+    let mut cluster = Cluster::settled(&[0, 0, 0]);
+    cluster.own_offset = week;
+    for node in [2, 3] {
+        cluster.record_reading(node, week, Some(0));
+    }
+    for correction in 0..4 {
+        cluster.advance(CORRECTION_INTERVAL);
+        assert_eq!(cluster.log_offset(), Some(week), "correction {correction}");
+    }
+}
+
+#[test]
 fn restarted_node_adopts_log_time_of_peers() {
     let month = LogTime(BEGIN - 30 * 24 * 3_600_000);
     let mut cluster = Cluster::new(3, 0);
