@@ -1,7 +1,7 @@
 //! Runs a quorate consensus engine on tokio. This crate holds the code that is the same for all
 //! engines.
 //!
-//! A node consists of two synchronous parts, [`Replica`] and [`Applier`], inside a thin
+//! A node consists of two synchronous parts, `Replica` and `Applier`, inside a thin
 //! asynchronous driver:
 //!
 //! ```text
@@ -22,9 +22,9 @@
 //!
 //! * [`Node`] is the handle that a service holds. A [`Builder`] starts a node.
 //! * [`Host`] runs many groups in one process. Each group is a [`Node`].
-//! * [`Replica`] owns the engine, the entry cache and the pending requests. It has no clock and no
+//! * `Replica` owns the engine, the entry cache and the pending requests. It has no clock and no
 //!   I/O, so the simulator runs it too.
-//! * [`Applier`] owns the state machine and the client sessions. A state machine that may block
+//! * `Applier` owns the state machine and the client sessions. A state machine that may block
 //!   runs on a thread, so that it delays no heartbeat. A nonblocking state machine runs on the
 //!   driver's task from its first command. See [`NodeConfig::apply_on`].
 //! * [`OnDisk`] is the state machine of a service that keeps its state in an embedded database.

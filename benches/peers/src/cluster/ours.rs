@@ -2,9 +2,10 @@
 //! interval between snapshots.
 
 use bytes::Bytes;
+use quorate::machine::Index;
 use quorate::machine::Raw;
 use quorate::{
-    ApplyContext, FileLog, Index, Node, NodeConfig, Raft, ReadLevel, StateMachine, Tcp,
+    ApplyContext, FileLog, Node, NodeConfig, Raft, ReadLevel, StateMachine, Tcp,
     snapshot_with_serde,
 };
 

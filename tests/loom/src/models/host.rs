@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::task::{Context, Poll};
 use std::thread;
 
-use consensus_api::{StopCause, 
-    Clock, Frame, GroupId, Identity, Lane, LogTime, NodeId, Prng, SendError, Time, Timer,
-    Transport, TransportError, TransportEvent,
+use consensus_api::{
+    Clock, Frame, GroupId, Identity, Lane, LogTime, NodeId, Prng, SendError, StopCause, Time,
+    Timer, Transport, TransportError, TransportEvent,
 };
 use replica::NodeConfig;
 use tokio::runtime::Handle;
