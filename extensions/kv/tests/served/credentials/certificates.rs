@@ -113,12 +113,12 @@ fn invalid_certificate_files_prevent_start() {
     }
     let [cert, key, ca] = good;
     let is_no_pem = "cannot be read as PEM";
-    let begins = "give what begins with -----BEGIN CERTIFICATE-----";
+    let begins = "give the whole file that begins with -----BEGIN CERTIFICATE-----";
     refused(
         ["rubbish", key, ca],
         &["the node's certificate", is_no_pem, begins],
     );
-    let begins_a_key = "give what begins with -----BEGIN PRIVATE KEY-----";
+    let begins_a_key = "give the whole file that begins with -----BEGIN PRIVATE KEY-----";
     refused(
         [cert, "rubbish", ca],
         &["the node's private key", is_no_pem, begins_a_key],
