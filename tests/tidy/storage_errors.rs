@@ -10,7 +10,7 @@ const PAGE: &str = "docs/storage-errors.md";
 /// The directories whose code reports on a log.
 const REPORTERS: [&str; 6] = [
     "consensus-api/src/",
-    "durable/src/",
+    "support/durable/src/",
     "node/replica/src/",
     "node/src/",
     "paxos/src/",

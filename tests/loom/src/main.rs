@@ -58,7 +58,7 @@ mod transport {
 }
 
 #[allow(dead_code)]
-#[path = "../../../client/src/client"]
+#[path = "../../../node/client/src/client"]
 mod client {
     pub(crate) mod session;
 }
