@@ -103,7 +103,7 @@ impl Contents {
         }
         file.set_len(valid_bytes)?;
         file.sync_all()?;
-        durable::sync_name(path)?; // from the crate `quorate-durable`
+        quorate_durable::sync_name(path)?; // from the crate `quorate-durable`
         self.file = Some(file);
         let Some(found) = found else {
             return self.append(owner).map(|()| owner.1);
@@ -253,7 +253,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 #[test]
 fn custom_storage_passes_conformance_suite() {
-    testkit::conformance::log_storage(|| {
+    quorate_testkit::conformance::log_storage(|| {
         let directory = tempfile::tempdir().expect("a temporary directory");
         move || OneFile::at(directory.path().join("log"))
     });

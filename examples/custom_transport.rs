@@ -224,7 +224,7 @@ async fn custom_transport_passes_conformance_suite() {
         directory: directory.path().into(),
         ..UnixSockets::default()
     };
-    testkit::conformance::transport(async || [(); 3].map(new)).await;
+    quorate_testkit::conformance::transport(async || [(); 3].map(new)).await;
 }
 
 #[test]

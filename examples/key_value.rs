@@ -29,13 +29,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use program::signals::Termination;
-use program::{LogOptions, address, command_line, print_error};
 use quorate::client::Remote;
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::{
     ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde,
 };
+use quorate_program::signals::Termination;
+use quorate_program::{LogOptions, address, command_line, print_error};
 use serde::{Deserialize, Serialize};
 
 /// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.

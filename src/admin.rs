@@ -2,8 +2,8 @@
 
 #[cfg(feature = "client")]
 #[doc(inline)]
-pub use client::{AdminClient, GroupStatus, ReplicaDigest};
+pub use quorate_client::{AdminClient, GroupStatus, ReplicaDigest};
 #[doc(inline)]
-pub use consensus_api::{Membership, MembershipError};
+pub use quorate_consensus_api::{Membership, MembershipError};
 #[doc(inline)]
-pub use node::{AdminRequest, EngineKind, NewCluster, UnsafeRecovery, change_engine};
+pub use quorate_node::{AdminRequest, EngineKind, NewCluster, UnsafeRecovery, change_engine};

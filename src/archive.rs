@@ -3,6 +3,6 @@
 
 #[cfg(feature = "client")]
 #[doc(inline)]
-pub use client::{Archiver, ArchiverConfig, ArchiverError, ArchiverEvent};
+pub use quorate_client::{Archiver, ArchiverConfig, ArchiverError, ArchiverEvent};
 #[doc(inline)]
-pub use node::internal::{Archive, ArchiveRange, ArchiveSurvey};
+pub use quorate_node::internal::{Archive, ArchiveRange, ArchiveSurvey};

@@ -2,8 +2,8 @@
 
 use std::sync::Once;
 
-use node::internal::BuilderInternals;
-use node::{Builder, Choice};
+use quorate_node::internal::BuilderInternals;
+use quorate_node::{Builder, Choice};
 
 #[cfg(feature = "multi-paxos")]
 use crate::MultiPaxos;
@@ -24,7 +24,9 @@ use crate::{StartError, StateMachine};
 pub struct AutoEngine;
 
 impl Choice for AutoEngine {
-    fn start<S, D, L, T>(builder: Builder<S, D, Self, L, T>) -> Result<node::Node<S, D>, StartError>
+    fn start<S, D, L, T>(
+        builder: Builder<S, D, Self, L, T>,
+    ) -> Result<quorate_node::Node<S, D>, StartError>
     where
         S: StateMachine,
         L: LogStorage,

@@ -4,6 +4,6 @@
 
 #[cfg(feature = "client")]
 #[doc(inline)]
-pub use client::{BackupUpload, RestoreListener};
+pub use quorate_client::{BackupUpload, RestoreListener};
 #[doc(inline)]
-pub use node::{BackupError, BackupInfo, OpenBackup, restore_backup, write_backup};
+pub use quorate_node::{BackupError, BackupInfo, OpenBackup, restore_backup, write_backup};

@@ -7,6 +7,6 @@
 //! [`ChangePosition::START`] counts as compacted.
 
 #[doc(inline)]
-pub use consensus_api::{ChangeCursor, ChangePosition, ParsePositionError};
+pub use quorate_consensus_api::{ChangeCursor, ChangePosition, ParsePositionError};
 #[doc(inline)]
-pub use node::{Change, ChangeError, Changes};
+pub use quorate_node::{Change, ChangeError, Changes};

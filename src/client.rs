@@ -61,11 +61,11 @@
 //! [`enable_keepalive`] on the TCP socket under the stream.
 
 #[doc(inline)]
-pub use client::{
+pub use quorate_client::{
     ByteStream, ClientAccess, ClientCredentials, Dialer, Endpoint, Extension, ExtensionClient,
     ExtensionRequest, InProcess, Incoming, IncomingSender, Permission, Remote,
     Reply as ClientReply, Request as ClientRequest, Secret, WaitingListener, enable_keepalive,
 };
 #[cfg(feature = "tls")]
 #[doc(inline)]
-pub use client::{ClientTls, ListenerTls};
+pub use quorate_client::{ClientTls, ListenerTls};

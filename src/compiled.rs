@@ -1,6 +1,6 @@
 //! Compiles the node once for each enabled engine.
 
-use node::internal::CompiledEngine;
+use quorate_node::internal::CompiledEngine;
 
 /// The replica and the driver are generic over the engine, and `quorate-node` knows no engine.
 /// This static instantiates them here, so that a service does not compile them after each edit.

@@ -3,26 +3,26 @@
 
 #[cfg(feature = "client")]
 #[doc(inline)]
-pub use client::{ArchiverConfig, ClientConfig, ClientListenerConfig};
+pub use quorate_client::{ArchiverConfig, ClientConfig, ClientListenerConfig};
 #[doc(inline)]
-pub use consensus_api::{OptionError, Timing};
+pub use quorate_consensus_api::{OptionError, Timing};
 #[doc(inline)]
-pub use node::{ApplyOn, HostConfig, LeaderPlacement, NodeConfig, SnapshotSource};
+pub use quorate_node::{ApplyOn, HostConfig, LeaderPlacement, NodeConfig, SnapshotSource};
 #[cfg(feature = "multi-paxos")]
 #[doc(inline)]
-pub use paxos::MultiPaxosConfig;
+pub use quorate_paxos::MultiPaxosConfig;
 #[cfg(feature = "paxos")]
 #[doc(inline)]
-pub use paxos::PaxosConfig;
+pub use quorate_paxos::PaxosConfig;
 #[cfg(feature = "raft")]
 #[doc(inline)]
-pub use raft::RaftConfig;
+pub use quorate_raft::RaftConfig;
 #[cfg(feature = "paxos")]
 #[doc(inline)]
-pub use registers::RegistersConfig;
+pub use quorate_registers::RegistersConfig;
 #[cfg(feature = "file")]
 #[doc(inline)]
-pub use storage_file::{FileLogConfig, RecoveryMode};
+pub use quorate_storage_file::{FileLogConfig, RecoveryMode};
 #[cfg(feature = "tcp")]
 #[doc(inline)]
-pub use transport_tcp::TcpConfig;
+pub use quorate_transport_tcp::TcpConfig;

@@ -41,7 +41,7 @@
 //! copy itself.
 
 #[doc(inline)]
-pub use node::{
+pub use quorate_node::{
     ApplyBatch, Cancellation, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine,
     Export, OnDisk, RowDigest,
 };

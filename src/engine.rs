@@ -4,7 +4,7 @@
 //! An *engine* is a consensus protocol, such as Raft or Paxos, implemented without I/O.
 
 #[doc(inline)]
-pub use consensus_api::{
+pub use quorate_consensus_api::{
     After, Batch, Capabilities, CatchUp, DurableState, Effects, ElectionTimers, Engine, EngineName,
     EngineStatus, Entry, EntryKind, EntryRange, Event, FlowLimits, Generation, InFlight,
     Invariants, LeadershipTransfer, LogSummary, MembershipChange, Message, MessageError, Op,

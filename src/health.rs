@@ -2,10 +2,10 @@
 //! that parts and services add to it.
 
 #[doc(inline)]
-pub use consensus_api::health::{
+pub use quorate_consensus_api::health::{
     CertificateValidity, Condition, DirectoryUsage, DiskUsage, Findings, ProblemKind, Severity,
 };
 #[doc(inline)]
-pub use node::{
+pub use quorate_node::{
     Contact, Health, HealthCheckGuard, HealthGauge, Link, MemberHealth, MemberReport, Problem,
 };

@@ -41,9 +41,9 @@
 //! For tests, `SharedMemoryLog` and `LocalNetwork` need neither files nor sockets.
 
 #[doc(inline)]
-pub use consensus_api::{GroupId, GroupProblem};
+pub use quorate_consensus_api::{GroupId, GroupProblem};
 #[doc(inline)]
-pub use node::{GroupBuilder, Host, HostBuilder, HostChannel, HostStatus};
+pub use quorate_node::{GroupBuilder, Host, HostBuilder, HostChannel, HostStatus};
 #[cfg(feature = "file")]
 #[doc(inline)]
-pub use storage_file::SharedFileLog;
+pub use quorate_storage_file::SharedFileLog;

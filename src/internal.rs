@@ -1,9 +1,9 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 #[cfg(feature = "client")]
-pub use client::internal::*;
-pub use consensus_api::internal::{program_name, set_program_name};
-pub use node::internal::{
+pub use quorate_client::internal::*;
+pub use quorate_consensus_api::internal::{program_name, set_program_name};
+pub use quorate_node::internal::{
     CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
     OpenBackupInternals, RecoveryInternals, ServiceSignature, approximate, byte_size, caught,
 };

@@ -203,29 +203,29 @@ pub mod transport;
 #[doc(inline)]
 pub use ::client::{Client, ClientListener};
 #[doc(inline)]
-pub use consensus_api::{
+pub use quorate_consensus_api::{
     ApplyContext, Error, NodeId, Queryable, StartError, StateMachine, snapshot_with_serde,
 };
 #[doc(inline)]
-pub use node::{Builder, NodeConfig, ReadLevel, Status};
+pub use quorate_node::{Builder, NodeConfig, ReadLevel, Status};
 #[cfg(feature = "multi-paxos")]
 #[doc(inline)]
-pub use paxos::MultiPaxos;
+pub use quorate_paxos::MultiPaxos;
 #[cfg(feature = "paxos")]
 #[doc(inline)]
-pub use paxos::Paxos;
+pub use quorate_paxos::Paxos;
 #[cfg(feature = "raft")]
 #[doc(inline)]
-pub use raft::Raft;
+pub use quorate_raft::Raft;
 #[cfg(feature = "paxos")]
 #[doc(inline)]
-pub use registers;
+pub use quorate_registers as registers;
 #[cfg(feature = "file")]
 #[doc(inline)]
-pub use storage_file::FileLog;
+pub use quorate_storage_file::FileLog;
 #[cfg(feature = "tcp")]
 #[doc(inline)]
-pub use transport_tcp::Tcp;
+pub use quorate_transport_tcp::Tcp;
 
 /// A handle of a running node. [`Node::builder`](runtime::Node::builder) creates a node, and
 /// [`runtime::Node`] lists all methods.

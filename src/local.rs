@@ -6,9 +6,9 @@
 //! | also choose the options | [`cluster_with_config`] |
 //! | use whichever engine the build has | [`cluster`] |
 
-use node::NodeConfig;
+use quorate_node::NodeConfig;
 #[doc(inline)]
-pub use node::{LocalNetwork, LocalTransport, MemoryLog, MemoryReader, SharedMemoryLog};
+pub use quorate_node::{LocalNetwork, LocalTransport, MemoryLog, MemoryReader, SharedMemoryLog};
 
 use crate::engine::{DefaultEngine, Engine};
 use crate::{Node, StartError, StateMachine};

@@ -59,12 +59,12 @@
 
 #[cfg(feature = "json")]
 #[doc(inline)]
-pub use consensus_api::Json;
+pub use quorate_consensus_api::Json;
 #[cfg(feature = "protobuf")]
 #[doc(inline)]
-pub use consensus_api::Protobuf;
+pub use quorate_consensus_api::Protobuf;
 #[doc(inline)]
-pub use consensus_api::{
+pub use quorate_consensus_api::{
     Failure, Index, LogTime, Member, Payload, PayloadError, Raw, SerdeForm, SerdePayload,
     SerdeSnapshot, SessionId, Snapshot,
 };

@@ -6,4 +6,4 @@
 //! gets more repeated events.
 
 #[doc(inline)]
-pub use node::{Delivery, Outbox, OutboxQueue};
+pub use quorate_node::{Delivery, Outbox, OutboxQueue};

@@ -6,9 +6,11 @@
 //! a build without an engine.
 
 #[doc(inline)]
-pub use consensus_api::{ClusterId, ClusterName, Incompatibility, Role, StopCause, StoreId};
+pub use quorate_consensus_api::{
+    ClusterId, ClusterName, Incompatibility, Role, StopCause, StoreId,
+};
 #[doc(inline)]
-pub use node::{
+pub use quorate_node::{
     Choice as EngineChoice, ClusterVersion, IdempotencyKey, KeyedError, KeyedResponse, LeaderMove,
     MoveReason, NoStorage, NoTransport, Node, PlacementReason, PlacementStatus, Removal,
     SessionAnswer, StoreRefusal, Upgrade,

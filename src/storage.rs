@@ -1,7 +1,7 @@
 //! For authors of a storage: the traits for logs and snapshots, and the encoding of entries.
 
 #[doc(inline)]
-pub use consensus_api::{
+pub use quorate_consensus_api::{
     Batch, Commands, CorruptionRemedy, DiskSpace, Entry, GroupStorage, HARD_STATE_BYTES_MAX,
     Identity, IncomingSnapshot, LogReader, LogRemoval, LogStorage, LogSummary, NoSnapshots, Op,
     RecordError, Recovered, RecoveredGroups, Repair, Run, SNAPSHOT_CHUNK_BYTES_MAX, SessionOp,
@@ -10,4 +10,4 @@ pub use consensus_api::{
 };
 #[cfg(feature = "file")]
 #[doc(inline)]
-pub use storage_file::{FileSnapshots, StoppedLog, log_owner};
+pub use quorate_storage_file::{FileSnapshots, StoppedLog, log_owner};

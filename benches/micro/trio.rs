@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::error::Error;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     After, Commands, Effects, Engine, Entry, EntryKind, EntryRange, Event, FlowLimits, Incarnation,
     Index, LogSummary, LogTime, Membership, NodeId, Op, Outgoing, ProposalId, Role, Sent, Setup,
     Time, Timing, WriteSeq,

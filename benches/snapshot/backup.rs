@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join;
 use quorate::admin::AdminClient;
-use tests::ports::free_ports;
+use quorate_tests::ports::free_ports;
 use tokio::io::duplex;
 
 use crate::file_transfer::FileTransfer;

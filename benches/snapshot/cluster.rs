@@ -11,7 +11,7 @@ use crate::file_transfer::FileTransfer;
 use crate::load::ENTRIES_PER_SECOND_MAX;
 use benches::Failure;
 use benches::process::{Process, memory};
-use tests::ports::free_ports;
+use quorate_tests::ports::free_ports;
 
 /// Number of initial members. The first member is the leader.
 const MEMBERS: usize = 3;

@@ -17,8 +17,8 @@ use benches::clusters::MeasuredEngine;
 use benches::median::median;
 use benches::member::{self, Member, Request};
 use benches::process::{self, number};
-use tests::ports::free_ports;
-use tests::proxy::{Fault, Wire};
+use quorate_tests::ports::free_ports;
+use quorate_tests::proxy::{Fault, Wire};
 use tokio::time::sleep;
 
 /// Number of healthy members, which is a quorum of seven. The next three constants are the ids of

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate::engine::Engine;
-use testkit::simulator::{DEGRADED_CASES, Report, Violation, absent, absent_when_degraded};
+use quorate_testkit::simulator::{DEGRADED_CASES, Report, Violation, absent, absent_when_degraded};
 
 use crate::{Arguments, failure, page};
 

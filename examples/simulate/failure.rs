@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use quorate::engine::Engine;
-use testkit::simulator::{Plan, Violation, shrink};
+use quorate_testkit::simulator::{Plan, Violation, shrink};
 
 use crate::{Arguments, page};
 

@@ -19,7 +19,7 @@ use std::process::ExitCode;
 use clap::{Parser, ValueEnum};
 use quorate::NodeId;
 use quorate::engine::Engine;
-use testkit::simulator::{FAULT_KINDS, Plan, Run};
+use quorate_testkit::simulator::{FAULT_KINDS, Plan, Run};
 
 /// Simulates clusters with injected faults, and checks every step.
 #[derive(Parser, Clone)]

@@ -3,8 +3,8 @@
 use std::fs;
 
 use quorate::engine::Engine;
-use testkit::recording::Recording;
-use testkit::simulator::{Plan, Run};
+use quorate_testkit::recording::Recording;
+use quorate_testkit::simulator::{Plan, Run};
 
 use crate::{Arguments, failure};
 

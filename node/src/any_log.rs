@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
-use consensus_api::health::Findings;
-use consensus_api::{
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{
     Batch, DiskSpace, EngineName, Entry, Identity, Index, LogReader, LogStorage, Recovered, Repair,
     SnapshotStorage, StopRecord, StorageError, WriteSeq,
 };

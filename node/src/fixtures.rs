@@ -1,10 +1,10 @@
 //! Fixtures for the unit tests of several modules.
 
-use consensus_api::{
+use quorate_consensus_api::{
     ApplyContext, ClusterName, EngineName, Generation, Identity, Incarnation, Index, Membership,
     NodeId, Role, StateMachine, StoreId, snapshot_with_serde,
 };
-use replica::Status;
+use quorate_replica::Status;
 
 /// A state machine without a state.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]

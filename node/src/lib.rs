@@ -45,7 +45,7 @@
 //!   snapshot and a state on disk never do.
 //! * **Every request completes.** A proposal that certainly did not take effect is retried, in its
 //!   original order, until its deadline. A proposal that may have taken effect is never retried,
-//!   and fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
+//!   and fails with [`OutcomeUnknown`](quorate_consensus_api::Error::OutcomeUnknown).
 //! * **Exactly once in a session.** A command in a client session is applied once, and every retry
 //!   gets the same response bytes. The cached responses are replicated, are part of snapshots, and
 //!   expire by log time only.
@@ -91,7 +91,6 @@ mod timer;
 mod worker;
 
 pub use backup::{BackupError, BackupInfo};
-pub use consensus_api::internal::Cancellation;
 pub use disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,
     OnDisk, RowDigest,
@@ -106,8 +105,9 @@ pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
 pub use outbox::{Delivery, Outbox, OutboxQueue};
+pub use quorate_consensus_api::internal::Cancellation;
 #[doc(inline)]
-pub use replica::{
+pub use quorate_replica::{
     AdminRequest, ApplyOn, ClusterVersion, Contact, Health, HealthGauge, LeaderMove,
     LeaderPlacement, Link, MemberHealth, MemberReport, MoveReason, NodeConfig, PlacementReason,
     PlacementStatus, Problem, ReadLevel, Removal, SessionAnswer, SnapshotSource, Status,

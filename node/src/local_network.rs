@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::internal::lock;
-use consensus_api::{
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{
     Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent,
 };
 
@@ -261,7 +261,7 @@ impl Drop for LocalTransport {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use consensus_api::{ClusterName, EngineName, Incarnation, StoreId};
+    use quorate_consensus_api::{ClusterName, EngineName, Incarnation, StoreId};
 
     use super::*;
 

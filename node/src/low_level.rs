@@ -5,7 +5,7 @@
 //! [`Outputs`]. It passes committed entries to an [`Applier`].
 
 #[doc(inline)]
-pub use replica::{
+pub use quorate_replica::{
     Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame,
     Outputs, PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
 };

@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Waker};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::lock;
-use consensus_api::{
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{
     Batch, Entry, Identity, Index, LogReader, LogStorage, LogSummary, Op, Recovered, SnapshotMark,
     SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, StoreId, WriteSeq,
 };

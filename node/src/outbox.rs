@@ -12,11 +12,11 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
-use consensus_api::internal::Backoff;
-use consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
 use futures::future::{Either, select};
-use replica::internal::{OutboxReport, log_field};
-use replica::{ReadLevel, Status};
+use quorate_consensus_api::internal::Backoff;
+use quorate_consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
+use quorate_replica::internal::{OutboxReport, log_field};
+use quorate_replica::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::Node;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Condvar, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-use consensus_api::internal::{ignore_poison, lock};
-use replica::internal::caught;
+use quorate_consensus_api::internal::{ignore_poison, lock};
+use quorate_replica::internal::caught;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tracing::Span;

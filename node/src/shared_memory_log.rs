@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::task::Context;
 
-use consensus_api::{
+use quorate_consensus_api::{
     GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError, StoreId,
 };
 

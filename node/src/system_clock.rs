@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use consensus_api::{Clock, LogTime, Time, Timer};
+use quorate_consensus_api::{Clock, LogTime, Time, Timer};
 use tokio::time::Sleep;
 
 use self::boot_clock::BootTime;

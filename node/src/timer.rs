@@ -4,7 +4,7 @@
 
 use std::task::Waker;
 
-use consensus_api::{Time, Timer};
+use quorate_consensus_api::{Time, Timer};
 
 use crate::readiness::Readiness;
 

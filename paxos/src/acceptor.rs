@@ -1,8 +1,8 @@
 //! [`Acceptor`]: the durable promise. The accepted values are in the log.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Effects, Generation, NodeId, Op, Time, TrackedLog, Wire, WriteSeq};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Effects, Generation, NodeId, Op, Time, TrackedLog, Wire, WriteSeq};
 
 use crate::quorum_config::QuorumConfig;
 

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Membership, NodeId, Prng};
+use quorate_consensus_api::{Membership, NodeId, Prng};
 
 /// Round-robin backoff between competing proposers, scaled by an estimate of a ballot's latency.
 #[derive(Clone, Debug)]

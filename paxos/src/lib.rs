@@ -1,6 +1,6 @@
 //! Paxos as pure state machines: events in, effects out.
 //!
-//! [`MultiPaxos`] and [`Paxos`] implement [`consensus_api::Engine`]. They use no clock, disk,
+//! [`MultiPaxos`] and [`Paxos`] implement [`quorate_consensus_api::Engine`]. They use no clock, disk,
 //! network or thread. They hold a summary of the log rather than its payloads, and name the ranges
 //! that the node must send. [`register`] keeps one value per key, without a log, and is a pure
 //! state machine too.
@@ -153,7 +153,7 @@
 //!
 //! A later leader may still adopt a value that an earlier leader left in a slot and that no phase 1
 //! report contained. Multi-Paxos therefore never reports that a proposal will *not* commit; it
-//! reports the outcome as unknown ([`consensus_api::Effects::forget_below`]).
+//! reports the outcome as unknown ([`quorate_consensus_api::Effects::forget_below`]).
 //!
 //! [`Paxos`] has no leadership to transfer.
 //! [`pitfalls`] lists bugs of other implementations, with the tests that rule them out here.

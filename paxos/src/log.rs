@@ -2,7 +2,7 @@
 //! and the entry's generation is the ballot of that acceptance. The log may have holes. A *run* is
 //! a range of consecutive slots with the same ballot.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, Membership, Op, Run, Time, TrackedLog, WriteSeq,
 };
 
@@ -113,7 +113,7 @@ pub(crate) fn are_chosen(entries: &[Entry], ballot: Generation, commit: Index) -
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{LogSummary, NodeId};
+    use quorate_consensus_api::{LogSummary, NodeId};
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::fmt;
 use std::num::NonZeroU16;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Membership, MembershipChange, MessageError, NodeId, OptionError, Refusal, Wire, quorum,
 };
 

@@ -2,7 +2,7 @@
 //!
 //! The *watermark* is the commit index that was written to disk.
 
-use consensus_api::{Index, LogSummary, NodeId, StartError};
+use quorate_consensus_api::{Index, LogSummary, NodeId, StartError};
 
 use crate::acceptor::Acceptor;
 use crate::quorum_config::QuorumConfig;

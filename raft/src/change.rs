@@ -17,8 +17,8 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Effects, Membership, MembershipChange, MembershipError, NodeId, ProposalId, Refusal, StoreId,
 };
 
@@ -30,7 +30,7 @@ const FIRST_ENTRY_UNCOMMITTED: &str =
 const TRANSFER_IN_PROGRESS: &str = "a leadership transfer is in progress; retry in a moment";
 
 impl Raft {
-    /// Handles [`Event::ChangeMembership`](consensus_api::Event::ChangeMembership).
+    /// Handles [`Event::ChangeMembership`](quorate_consensus_api::Event::ChangeMembership).
     pub(crate) fn on_change_membership(
         &mut self,
         proposal: ProposalId,

@@ -3,9 +3,9 @@
 //!
 //! A *generation* is a term together with its leader.
 
-use consensus_api::internal::HeartbeatTimer;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::HeartbeatTimer;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     After, Effects, Entry, Generation, Index, NodeId, ReadQueue, ReadRound, WriteSeq,
 };
 

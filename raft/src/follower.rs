@@ -3,8 +3,8 @@
 //!
 //! A *generation* is a term together with its leader.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op, ReadRound,
 };
 

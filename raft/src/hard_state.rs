@@ -1,7 +1,7 @@
 //! [`HardState`]: the persistent term and vote, written as a single record.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use crate::Term;
 

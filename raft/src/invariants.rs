@@ -4,7 +4,7 @@
 //! A *generation* is a term together with its leader. The *watermark* is the commit index that was
 //! written to disk.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog,
 };
 

@@ -1,6 +1,6 @@
 //! Raft as a pure (sans-I/O) state machine.
 //!
-//! [`Raft`] implements [`consensus_api::Engine`], and is configured with [`RaftConfig`]. The engine
+//! [`Raft`] implements [`quorate_consensus_api::Engine`], and is configured with [`RaftConfig`]. The engine
 //! has no clock, disk, network or threads. It holds only a summary of the log, without payloads,
 //! and names the index ranges that the node must send.
 //!

@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, ProposalId,
     TrackedLog, UnhashedTime,
 };

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     DurableState, Generation, Index, Lane, MessageError, NodeId, ReadRound, Wire, wire,
 };
 
@@ -125,7 +125,7 @@ pub enum Body {
     TimeoutNow,
 }
 
-impl consensus_api::Message for Message {
+impl quorate_consensus_api::Message for Message {
     fn lane(&self) -> Lane {
         match self.body {
             Body::Append { .. } => Lane::Data,

@@ -4,7 +4,7 @@
 //! two hosts (processes with many consensus groups) that replaces the heartbeats of their idle, or
 //! *quiescent*, groups.
 
-use consensus_api::{
+use quorate_consensus_api::{
     FlowLimits, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, UnhashedTime, Window,
 };
 
@@ -167,7 +167,7 @@ impl Peer {
         }
     }
 
-    /// Converts the progress to the type that [`Engine::progress`](consensus_api::Engine::progress)
+    /// Converts the progress to the type that [`Engine::progress`](quorate_consensus_api::Engine::progress)
     /// reports.
     pub(crate) fn report(&self) -> PeerProgress {
         PeerProgress {

@@ -7,9 +7,9 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use consensus_api::internal::HeartbeatTimer;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::HeartbeatTimer;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
     Event, FlowLimits, Generation, Index, LeadershipTransfer, LogSummary, Membership,
     MembershipChange, NodeId, Op, PeerProgress, ReadQueue, Role, Setup, StartError, Time,
@@ -449,7 +449,7 @@ impl Raft {
     pub(crate) fn send(&self, to: NodeId, body: Body, effects: &mut Effects<Message>) {
         effects.send(
             to,
-            consensus_api::After::Now,
+            quorate_consensus_api::After::Now,
             Message {
                 term: self.term,
                 body,

@@ -1,7 +1,7 @@
 //! Linearizable reads without a log write: read index and leader lease (thesis, section 6.4).
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Effects, Index, ReadId, ReadRound, Refusal};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Effects, Index, ReadId, ReadRound, Refusal};
 
 use crate::Message;
 use crate::raft::{Raft, State};

@@ -3,8 +3,8 @@
 //! A *generation* is a term together with its leader. The *watermark* is the commit index that was
 //! written to disk.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     ElectionTimers, LeadershipTransfer, LogSummary, MembershipChange, NodeId, Setup, StartError,
     TrackedLog,
 };

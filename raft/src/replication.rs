@@ -4,8 +4,8 @@
 //! A *generation* is a term together with its leader. A *read round* is a number that followers
 //! echo to confirm the leadership for pending reads.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     After, Effects, Entry, EntryKind, EntryRange, Generation, Index, NodeId, Outcome, ReadRound,
     Refusal, Sent, Time, TrackedLog, UnhashedTime,
 };

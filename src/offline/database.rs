@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use consensus_api::StorageError;
-use durable::Access;
+use quorate_consensus_api::StorageError;
+use quorate_durable::Access;
 
 use crate::offline::destination::{Destination, check_empty, names_in};
 use crate::offline::error::OfflineError;
@@ -64,7 +64,7 @@ impl DatabaseCopy {
 
     /// Copies the databases durably. Each gets its name only once it is complete.
     fn run(&self) -> Result<(), StorageError> {
-        durable::create_directory(&self.to, Access::OwnerOnly).map_err(storage_error)?;
+        quorate_durable::create_directory(&self.to, Access::OwnerOnly).map_err(storage_error)?;
         let incomplete = self.to.join(INCOMPLETE);
         let names = names_in(&self.from)?;
         for name in names
@@ -72,7 +72,7 @@ impl DatabaseCopy {
             .filter(|name| has_prefix(name, DATABASE) || has_prefix(name, RECEIVED))
         {
             copy_tree(&self.from.join(name), &incomplete)?;
-            durable::rename(&incomplete, &self.to.join(name)).map_err(storage_error)?;
+            quorate_durable::rename(&incomplete, &self.to.join(name)).map_err(storage_error)?;
         }
         Ok(())
     }
@@ -85,21 +85,21 @@ fn has_prefix(name: &OsString, prefix: &str) -> bool {
 /// Copies a file or a directory, and syncs the copy.
 fn copy_tree(from: &Path, to: &Path) -> Result<(), StorageError> {
     if from.is_dir() {
-        durable::create_directory(to, Access::OwnerOnly).map_err(storage_error)?;
+        quorate_durable::create_directory(to, Access::OwnerOnly).map_err(storage_error)?;
         names_in(from)?
             .iter()
             .try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
-        return durable::sync_directory(to).map_err(storage_error);
+        return quorate_durable::sync_directory(to).map_err(storage_error);
     }
     let mut original = File::open(from).map_err(StorageError::io("cannot read", from))?;
     let mut options = File::options();
     std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
     let copied = options.open(to).and_then(|mut copy| {
-        io::copy(&mut original, &mut copy).and_then(|_| durable::sync_all(&copy))
+        io::copy(&mut original, &mut copy).and_then(|_| quorate_durable::sync_all(&copy))
     });
     copied.map_err(StorageError::io("cannot copy to", to))
 }
 
-fn storage_error(error: durable::Error) -> StorageError {
+fn storage_error(error: quorate_durable::Error) -> StorageError {
     StorageError::io(error.operation, error.path)(error.cause)
 }

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use consensus_api::StorageError;
-use node::EngineKind;
-use storage_file::{FileLog, StoppedLog};
+use quorate_consensus_api::StorageError;
+use quorate_node::EngineKind;
+use quorate_storage_file::{FileLog, StoppedLog};
 
 use crate::offline::error::OfflineError;
 use crate::offline::new_member::NewMember;

@@ -4,12 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
-use consensus_api::internal::program_name;
-use consensus_api::{Index, Membership, NodeId, StartError};
-use node::EngineKind;
-use node::internal::{ClusterContinuation, Conversion, unused_conversion};
-use storage_file::internal::LogReplacement;
-use storage_file::{FileLog, StoppedLog};
+use quorate_consensus_api::internal::program_name;
+use quorate_consensus_api::{Index, Membership, NodeId, StartError};
+use quorate_node::EngineKind;
+use quorate_node::internal::{ClusterContinuation, Conversion, unused_conversion};
+use quorate_storage_file::internal::LogReplacement;
+use quorate_storage_file::{FileLog, StoppedLog};
 
 use crate::offline::destination::names_in;
 use crate::offline::error::OfflineError;
@@ -175,7 +175,7 @@ async fn open_copy(copy: &Path, own: &Survivor) -> Result<Survivor, OfflineError
 
 async fn open(directory: &Path) -> Result<Survivor, OfflineError> {
     Survivor::open(directory).await.map_err(|error| match &error {
-        OfflineError::Log(StartError::Storage(consensus_api::StorageError::DirectoryOfHost { .. })) =>
+        OfflineError::Log(StartError::Storage(quorate_consensus_api::StorageError::DirectoryOfHost { .. })) =>
         {
             let problem = "belongs to a host with several groups, whose engine cannot be changed in place; restore a backup on the new engine, for partitions with the command `partitions restore`";
             OfflineError::directory(directory, problem)

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use consensus_api::internal::{Explain, Explanation};
-use consensus_api::{StartError, StorageError};
-use node::BackupError;
-use node::internal::HistoryError;
+use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::{StartError, StorageError};
+use quorate_node::BackupError;
+use quorate_node::internal::HistoryError;
 
 /// The reason why a restore or a recovery failed. Its `Display` output names the cause and the
 /// remedy.

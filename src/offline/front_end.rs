@@ -8,9 +8,9 @@
 
 use std::path::Path;
 
-use consensus_api::internal::{Explain, Explanation};
-use node::internal::{OpenBackupInternals, ServiceSignature};
-use node::{BackupError, BackupInfo, EngineKind, OpenBackup};
+use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_node::internal::{OpenBackupInternals, ServiceSignature};
+use quorate_node::{BackupError, BackupInfo, EngineKind, OpenBackup};
 
 use crate::StateMachine;
 use crate::offline::error::OfflineError;

@@ -54,14 +54,14 @@ pub(crate) mod replay_commands;
 mod survivor;
 mod until;
 
-use node::internal::OpenBackupInternals;
-pub use node::internal::{
+use quorate_node::internal::OpenBackupInternals;
+pub use quorate_node::internal::{
     BackupHistory, Base, History, HistoryError, HistoryInfo, Loss, ParseUntilError, Until,
 };
-pub use node::internal::{
+pub use quorate_node::internal::{
     Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, Step,
 };
-use node::{BackupInfo, EngineKind, OpenBackup};
+use quorate_node::{BackupInfo, EngineKind, OpenBackup};
 
 pub use self::database::DatabaseCopy;
 use self::destination::Destination;

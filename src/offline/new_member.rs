@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use consensus_api::NodeId;
-use consensus_api::internal::program_name;
-use node::{EngineKind, NewCluster};
+use quorate_consensus_api::NodeId;
+use quorate_consensus_api::internal::program_name;
+use quorate_node::{EngineKind, NewCluster};
 
 /// An initial member of a new cluster, and the directory for its log.
 #[derive(Clone, PartialEq, Eq, Debug)]

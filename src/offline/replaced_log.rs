@@ -5,12 +5,12 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, GroupId, GroupStorage, Identity, LogStorage, Recovered, SnapshotStorage, StorageError,
     WriteSeq,
 };
-use node::internal::block_on;
-use storage_file::{FileReader, GroupLog, SharedFileLog};
+use quorate_node::internal::block_on;
+use quorate_storage_file::{FileReader, GroupLog, SharedFileLog};
 
 /// The new log of a group. It does the work of the shared storage, as a running host would.
 pub(super) struct ReplacedLog {

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use consensus_api::{Failure, GroupId, Index, LogTime, StateMachine, StorageError};
-use node::internal::{
+use quorate_consensus_api::{Failure, GroupId, Index, LogTime, StateMachine, StorageError};
+use quorate_node::internal::{
     Archive, BackupHistory, History, HistoryError, RecoveryInternals, Replay, ReplayError,
     ReplayStart, Until, wait_for_history,
 };
-use node::{DiskError, DiskStateMachine, OnDisk};
+use quorate_node::{DiskError, DiskStateMachine, OnDisk};
 
 use crate::offline::database::DatabaseCopy;
 use crate::offline::destination::check_empty;

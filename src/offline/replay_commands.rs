@@ -7,9 +7,9 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use consensus_api::StateMachine;
-use consensus_api::internal::Explanation;
-use node::internal::{HistoryError, Rehearsal, Replay, ReplayError, Until};
+use quorate_consensus_api::StateMachine;
+use quorate_consensus_api::internal::Explanation;
+use quorate_node::internal::{HistoryError, Rehearsal, Replay, ReplayError, Until};
 
 use crate::offline::replay::{ReplayBuilder, StoredEntries, replay};
 

@@ -6,12 +6,12 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{ChangePosition, Entry, GroupId, Index, NodeId, StateMachine, StoreId};
-use node::internal::{
+use quorate_consensus_api::{ChangePosition, Entry, GroupId, Index, NodeId, StateMachine, StoreId};
+use quorate_node::internal::{
     Base, History, HistoryError, HistoryInfo, Loss, OpenRecoveryInternals, RecoveryInternals, Until,
 };
-use node::{EngineKind, UnsafeRecovery};
-use storage_file::StoppedLog;
+use quorate_node::{EngineKind, UnsafeRecovery};
+use quorate_storage_file::StoppedLog;
 
 use crate::offline::database::DatabaseCopy;
 use crate::offline::destination::{Destination, names_in};

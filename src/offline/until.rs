@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, GroupId, Identity, Incarnation, NodeId, StartError, StateMachine, StoreId,
 };
-use node::internal::{History, HistoryError, NewLog, Restore, Until, run_on_thread};
-use node::{EngineKind, NewCluster};
-use storage_file::{SharedFileLog, StoppedLog};
+use quorate_node::internal::{History, HistoryError, NewLog, Restore, Until, run_on_thread};
+use quorate_node::{EngineKind, NewCluster};
+use quorate_storage_file::{SharedFileLog, StoppedLog};
 
 use crate::offline::database::DatabaseCopy;
 use crate::offline::destination::Destination;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{StoreId, options};
+use quorate_consensus_api::{StoreId, options};
 
 options! {
     /// Configuration of a [`FileLog`](crate::FileLog) or a [`SharedFileLog`](crate::SharedFileLog).

@@ -4,9 +4,9 @@
 
 use std::path::PathBuf;
 
-use consensus_api::CorruptionRemedy;
-use consensus_api::internal::Explain;
-use consensus_api::{StorageError, StoreId};
+use quorate_consensus_api::CorruptionRemedy;
+use quorate_consensus_api::internal::Explain;
+use quorate_consensus_api::{StorageError, StoreId};
 
 /// The error for a group that a log does not hold.
 pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Entry, GroupId, LogSummary, NodeId, Op, StartError, StopRecord, StorageError, StoreId,
 };
 

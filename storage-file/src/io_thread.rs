@@ -12,8 +12,8 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread;
 
-use consensus_api::StorageError;
 use futures::channel::oneshot;
+use quorate_consensus_api::StorageError;
 use tracing::Span;
 
 use crate::shared::Shared;

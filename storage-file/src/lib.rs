@@ -1,10 +1,10 @@
 //! A durable log in a directory: a segmented write-ahead log that also holds the hard state, with
-//! snapshots beside it. [`FileLog`] implements [`LogStorage`](consensus_api::LogStorage).
+//! snapshots beside it. [`FileLog`] implements [`LogStorage`](quorate_consensus_api::LogStorage).
 //! [`SharedFileLog`] keeps the logs of many groups in the same files. [`FileLogConfig`] configures
 //! both.
 //!
 //! ```
-//! use consensus_api::{
+//! use quorate_consensus_api::{
 //!     ClusterName, EngineName, Entry, Generation, Identity, Incarnation, Index, LogStorage, NodeId, Op, StoreId, WriteSeq,
 //! };
 //! use quorate_storage_file::FileLog;
@@ -68,7 +68,7 @@
 //! Recovery distinguishes the two cases by evidence in the log. Each batch records the last batch
 //! that was durable when it was written, and an idle log writes an end marker with the same
 //! information. An invalid batch is damage if a later batch records it as durable, or if it is not
-//! in the last segment. [`StorageError::Corrupt`](consensus_api::StorageError::Corrupt) then names
+//! in the last segment. [`StorageError::Corrupt`](quorate_consensus_api::StorageError::Corrupt) then names
 //! the file, the offset and the entries, and nothing on disk is changed. One case remains
 //! ambiguous: if the power fails within the 20 ms before the end marker is written, damage to the
 //! very last write is treated as a torn write.
@@ -89,11 +89,11 @@
 //!
 //! After a failed write or sync the state of the disk is unknown, and another sync may report
 //! success for lost data. The log is therefore *poisoned*: it reports the error once, and then
-//! fails every call with [`Poisoned`](consensus_api::StorageError::Poisoned) until it is reopened.
+//! fails every call with [`Poisoned`](quorate_consensus_api::StorageError::Poisoned) until it is reopened.
 //! Reopening rewrites and syncs the end of the log before the node relies on it.
 //!
 //! A **full disk** is not a failure, because space is allocated before it is written to.
-//! [`room`](consensus_api::LogStorage::room) reports when there is no space for the segment after
+//! [`room`](quorate_consensus_api::LogStorage::room) reports when there is no space for the segment after
 //! next, and again when the last segment is nearly full. Batches that do not fit wait in order. A
 //! compaction needs no new file, and the files that it frees are recycled. Up to four such files
 //! are kept, until a snapshot or a batch larger than a segment needs their space. Copy-on-write
@@ -104,7 +104,7 @@
 //! # Damage in a running log
 //!
 //! A rate-limited *scrub* reads the segments and the snapshots in the background. The log reports
-//! damage in [`check_health`](consensus_api::LogStorage::check_health), and asks its node for the
+//! damage in [`check_health`](quorate_consensus_api::LogStorage::check_health), and asks its node for the
 //! snapshot that makes the damaged file obsolete. `docs/recovery.md` says what the operator does.
 //!
 //! ## What the scrub checks

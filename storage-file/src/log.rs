@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll};
 
-use consensus_api::health::Findings;
-use consensus_api::{
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{
     Batch, DiskSpace, Identity, LogStorage, Op, Recovered, Repair, SnapshotStorage, StopRecord,
     StorageError, WriteSeq, record,
 };

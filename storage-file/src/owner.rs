@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consensus_api::{NodeId, StorageError};
+use quorate_consensus_api::{NodeId, StorageError};
 
 use crate::disk::RealFolder;
 use crate::format::identity;

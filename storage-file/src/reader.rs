@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::{Entry, Index, LogReader, StorageError};
+use quorate_consensus_api::{Entry, Index, LogReader, StorageError};
 
 use crate::damage::{Fault, Subject};
 use crate::disk::{File, Folder, is_out_of_files};

@@ -16,10 +16,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use consensus_api::StorageError;
-use consensus_api::internal::program_name;
-use durable::Access;
-use durable::internal::LockedFile;
+use quorate_consensus_api::StorageError;
+use quorate_consensus_api::internal::program_name;
+use quorate_durable::Access;
+use quorate_durable::internal::LockedFile;
 
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
@@ -96,8 +96,8 @@ impl LogReplacement {
     /// The error of the disk. The next [`begin`](Self::begin) completes or discards the replacement.
     pub fn commit(self) -> Result<(), StorageError> {
         let commit = || {
-            durable::create_directory(&self.new_log().join(REPLACED), Access::OwnerOnly)?;
-            durable::rename(&self.new_log(), &self.directory.join(NEXT))?;
+            quorate_durable::create_directory(&self.new_log().join(REPLACED), Access::OwnerOnly)?;
+            quorate_durable::rename(&self.new_log(), &self.directory.join(NEXT))?;
             self.move_files()
         };
         commit().map_err(self.error())
@@ -117,14 +117,14 @@ impl LogReplacement {
                 remove(&replaced)?;
             } else {
                 mark_as_copy(&replaced)?;
-                durable::rename(&replaced, &old)?;
+                quorate_durable::rename(&replaced, &old)?;
             }
         }
         // Otherwise `replaced` could return after a crash, and receive the new files.
-        durable::sync_directory(&next)?;
+        quorate_durable::sync_directory(&next)?;
         move_log(&next, &self.directory)?;
         remove(&next)?;
-        Ok(durable::sync_directory(&self.directory)?)
+        Ok(quorate_durable::sync_directory(&self.directory)?)
     }
 
     fn error(&self) -> impl FnOnce(io::Error) -> StorageError {
@@ -167,11 +167,11 @@ fn move_log(from: &Path, to: &Path) -> io::Result<()> {
     let is_of_log = |name: &str| fixed.contains(&name) || segment::seq_of(name).is_some();
     for file in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
         if file.file_name().to_str().is_some_and(is_of_log) {
-            durable::rename(&file.path(), &to.join(file.file_name()))?;
+            quorate_durable::rename(&file.path(), &to.join(file.file_name()))?;
         }
     }
-    durable::sync_directory(to)?;
-    Ok(durable::sync_directory(from)?)
+    quorate_durable::sync_directory(to)?;
+    Ok(quorate_durable::sync_directory(from)?)
 }
 
 /// Replaces the copy guard of a log by a copy of itself.
@@ -179,7 +179,7 @@ fn mark_as_copy(directory: &Path) -> io::Result<()> {
     let guard = directory.join(copy_guard::FILE);
     if guard.try_exists()? {
         let temporary = guard.with_extension("copy");
-        durable::replace_file(&guard, &temporary, &fs::read(&guard)?, Access::OwnerOnly)?;
+        quorate_durable::replace_file(&guard, &temporary, &fs::read(&guard)?, Access::OwnerOnly)?;
     }
     Ok(())
 }

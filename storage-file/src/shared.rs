@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::health::Findings;
-use consensus_api::internal::{DirectoryUsage, lock};
-use consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::internal::{DirectoryUsage, lock};
+use quorate_consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
 
 use crate::damage::Damage;
 use crate::format::operation::{LogId, Seed};

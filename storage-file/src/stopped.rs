@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fs, io};
 
-use consensus_api::internal::program_name;
-use consensus_api::{
+use quorate_consensus_api::internal::program_name;
+use quorate_consensus_api::{
     Batch, GroupId, Identity, LogStorage, NodeId, Recovered, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
 };

@@ -1,7 +1,7 @@
 //! Compares encoded values, whose bytes may depend on hash order.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Payload, PayloadError};
+use quorate_consensus_api::{Payload, PayloadError};
 
 /// Number of times that a value is encoded again to detect hash order. A map with two keys escapes
 /// with a probability of 2⁻³².

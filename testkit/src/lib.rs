@@ -20,11 +20,11 @@
 //! * [`conformance`]: suites that check an engine, a storage, a transport or a state machine
 //!   against the contract of its trait.
 //!
-//! The testkit depends on no engine: it runs any [`consensus_api::Engine`].
+//! The testkit depends on no engine: it runs any [`quorate_consensus_api::Engine`].
 //!
 //! # Scope of the simulations
 //!
-//! [`simulator`] drives `node::low_level::Replica` and `node::low_level::Applier`, which make all
+//! [`simulator`] drives `quorate_node::low_level::Replica` and `quorate_node::low_level::Applier`, which make all
 //! decisions. It does not run the driver or the sockets, which have their own tests. A disk is
 //! either a model that loses only unacknowledged writes, or a [`Medium`](simulator::Medium) with a
 //! real log on it. The network never corrupts a frame.

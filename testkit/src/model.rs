@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use consensus_api::{Entry, EntryKind, Generation, Index, LogSummary, Op, SnapshotMark};
+use quorate_consensus_api::{Entry, EntryKind, Generation, Index, LogSummary, Op, SnapshotMark};
 
 /// The contents of a log, as a map and a few fields. Compare your own storage with it.
 ///
 /// ```
-/// use consensus_api::{Entry, Generation, Index, NodeId, Op};
+/// use quorate_consensus_api::{Entry, Generation, Index, NodeId, Op};
 /// use quorate_testkit::conformance::Model;
 ///
 /// let put = |index| Op::Put(Entry::noop(Generation::new(1, NodeId(1)), Index(index)));

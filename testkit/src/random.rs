@@ -1,7 +1,7 @@
 //! [`Random`]: the only source of randomness. A seed gives a tree of independent streams, so an
 //! extra draw in one stream affects no other stream.
 
-use consensus_api::Prng;
+use quorate_consensus_api::Prng;
 
 /// A stream of pseudo-random numbers.
 #[derive(Clone, Debug)]

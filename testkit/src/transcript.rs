@@ -49,7 +49,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Engine, FlowLimits, Index, NodeId, Op, Role};
+use quorate_consensus_api::{Engine, FlowLimits, Index, NodeId, Op, Role};
 
 use crate::cluster::Image;
 use crate::protocol::Packet;

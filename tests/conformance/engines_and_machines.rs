@@ -4,8 +4,8 @@
 use std::cell::Cell;
 
 use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
+use quorate_testkit::conformance;
 use serde::{Deserialize, Serialize};
-use testkit::conformance;
 
 use tests::sum::Sum;
 

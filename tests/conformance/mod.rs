@@ -14,8 +14,8 @@ use quorate::config::{FileLogConfig, TcpConfig};
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::transport::{Frame, Incoming, Lane, Secret};
 use quorate::{FileLog, NodeId, Tcp};
-use storage_file::internal::simulated::{Faults, SimulatedDisk};
-use testkit::conformance;
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
+use quorate_testkit::conformance;
 use tests::duplex_network::DuplexNetwork;
 use tests::watched::Watched;
 

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
-use consensus_api::internal::lock;
 use quorate::engine::{Batch, Entry, Op, WriteSeq};
 use quorate::local::{MemoryLog, MemoryReader};
 use quorate::machine::Index;
 use quorate::runtime::StoreId;
 use quorate::storage::{Identity, LogReader, LogStorage, Recovered, SnapshotStorage, StorageError};
+use quorate_consensus_api::internal::lock;
 
 use crate::conformance::broken::snapshots::{SnapshotFlaw, StoredSnapshots};
 
@@ -297,7 +297,13 @@ fn log_without_flaw_conforms() {
         let disk = SharedDisk::default();
         move || ReopenableLog::on(&disk, Flaw::None, SnapshotFlaw::None)
     };
-    assert_eq!(testkit::conformance::log_storage::all(fresh), Ok(()));
-    assert_eq!(testkit::conformance::snapshot_storage::all(fresh), Ok(()));
+    assert_eq!(
+        quorate_testkit::conformance::log_storage::all(fresh),
+        Ok(())
+    );
+    assert_eq!(
+        quorate_testkit::conformance::snapshot_storage::all(fresh),
+        Ok(())
+    );
     assert_eq!(super::broken::crashes_of(Flaw::None), Ok(()));
 }

@@ -1,7 +1,7 @@
 //! The conformance suites for state machines, on services that use batches, hash maps, versions,
 //! timers or a database.
 
-use testkit::conformance::{self, disk_state_machine, state_machine};
+use quorate_testkit::conformance::{self, disk_state_machine, state_machine};
 use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
 use crate::conformance::counters::{Counters, Defect};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use quorate::engine::Engine;
-use testkit::groups::{Plan, run_degraded};
-use testkit::requested_seeds;
+use quorate_testkit::groups::{Plan, run_degraded};
+use quorate_testkit::requested_seeds;
 
 use crate::files::Files;
 use crate::options;

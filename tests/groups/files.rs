@@ -3,12 +3,12 @@
 
 use std::io::ErrorKind;
 
-use consensus_api::StorageError;
-use storage_file::internal::faulty::{Failure, FaultPlan, Operation};
-use storage_file::internal::simulated::{Faults, SimulatedDisk};
-use storage_file::{FileLogConfig, SharedFileLog};
-use testkit::Random;
-use testkit::hosts::{Disk, DiskFault};
+use quorate_consensus_api::StorageError;
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::{FileLogConfig, SharedFileLog};
+use quorate_testkit::Random;
+use quorate_testkit::hosts::{Disk, DiskFault};
 
 /// One machine's disk.
 pub(crate) struct Files {

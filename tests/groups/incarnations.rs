@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use quorate::engine::Engine;
-use testkit::incarnations::{Failed, Plan, Report, run};
-use testkit::requested_seeds;
+use quorate_testkit::incarnations::{Failed, Plan, Report, run};
+use quorate_testkit::requested_seeds;
 
 use crate::files::Files;
 

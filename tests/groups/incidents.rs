@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Frame, Generation, Lane, Transport};
 use quorate::engine::Engine;
 use quorate::host::GroupId;
 use quorate::runtime::Role;
 use quorate::{NodeId, ReadLevel};
-use testkit::groups::{Cluster, Plan};
-use testkit::hosts::NetworkFaults;
+use quorate_consensus_api::{Frame, Generation, Lane, Transport};
+use quorate_testkit::groups::{Cluster, Plan};
+use quorate_testkit::hosts::NetworkFaults;
 
 use crate::files::Files;
 use crate::options;

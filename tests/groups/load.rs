@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate::engine::Engine;
 use quorate::{Error, NodeId};
-use testkit::groups::{Cluster, Plan};
-use testkit::hosts::{Fault, Task};
+use quorate_testkit::groups::{Cluster, Plan};
+use quorate_testkit::hosts::{Fault, Task};
 
 use crate::files::Files;
 use crate::incidents::{

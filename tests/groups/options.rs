@@ -4,7 +4,7 @@
 use std::any::Any;
 
 use quorate::engine::Engine;
-use testkit::groups::Plan;
+use quorate_testkit::groups::Plan;
 
 /// Returns the engine options of every replica for `plan`.
 #[allow(unused_variables, reason = "not every engine is compiled in")]

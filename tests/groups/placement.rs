@@ -9,7 +9,7 @@ use quorate::engine::Engine;
 use quorate::host::Host;
 use quorate::runtime::{MoveReason, Node, PlacementReason, PlacementStatus, Role};
 use quorate::{NodeConfig, NodeId};
-use testkit::hosts::{Boot, BootError, Setup, Simulation};
+use quorate_testkit::hosts::{Boot, BootError, Setup, Simulation};
 use tests::sum::Sum;
 
 use crate::files::Files;

@@ -13,9 +13,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::engine::Engine;
-use testkit::groups::{Failed, Plan, Property, Report, absent, run, run_recorded, shrink};
-use testkit::recording::Recording;
-use testkit::requested_seeds;
+use quorate_testkit::groups::{Failed, Plan, Property, Report, absent, run, run_recorded, shrink};
+use quorate_testkit::recording::Recording;
+use quorate_testkit::requested_seeds;
 
 use crate::files::Files;
 use crate::options;

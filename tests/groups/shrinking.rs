@@ -5,11 +5,11 @@ use std::time::Duration;
 use quorate::Raft;
 use quorate::host::GroupId;
 use quorate::storage::StorageError;
-use storage_file::SharedFileLog;
-use testkit::Random;
-use testkit::groups::{Failed, GroupFault, Plan, Property, run, run_recorded, shrink};
-use testkit::hosts::{Disk, DiskFault, Fault};
-use testkit::recording::{Kind, Recording};
+use quorate_storage_file::SharedFileLog;
+use quorate_testkit::Random;
+use quorate_testkit::groups::{Failed, GroupFault, Plan, Property, run, run_recorded, shrink};
+use quorate_testkit::hosts::{Disk, DiskFault, Fault};
+use quorate_testkit::recording::{Kind, Recording};
 
 use crate::files::Files;
 use crate::options;

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Clock, ClusterName, EngineName, Entry, Frame, Generation, GroupId, GroupStorage,
     Identity, Incarnation, Index, Lane, LogStorage, NodeId, Op, StoreId, Transport, TransportEvent,
     WriteSeq,
 };
-use storage_file::{GroupLog, SharedFileLog};
-use testkit::hosts::{
+use quorate_storage_file::{GroupLog, SharedFileLog};
+use quorate_testkit::hosts::{
     Boot, BootError, Fault, NetworkFaults, Setup, SimulatedTransport, Simulation, WALL_START,
 };
 

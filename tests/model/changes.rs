@@ -1,10 +1,10 @@
 //! Membership changes of leaderless Paxos, in which the old and the new voters have disjoint
 //! quorums. Any member may propose and read at any time.
 
-use consensus_api::{Membership, NodeId};
 use quorate::Paxos;
-use testkit::protocol::Cluster;
-use testkit::workbench::{Bounds, Workbench};
+use quorate_consensus_api::{Membership, NodeId};
+use quorate_testkit::protocol::Cluster;
+use quorate_testkit::workbench::{Bounds, Workbench};
 
 use crate::{bounds, explore};
 
@@ -78,8 +78,8 @@ fn members_that_missed_a_change_keep_invariants() {
 
 #[cfg(feature = "__mutations")]
 mod seeded {
-    use consensus_api::internal::mutation::mutate;
-    use testkit::workbench::{Search, search};
+    use quorate_consensus_api::internal::mutation::mutate;
+    use quorate_testkit::workbench::{Search, search};
 
     use super::{Bounds, bounds, with_lagging_members, with_read};
 

@@ -16,7 +16,7 @@ use std::time::Instant;
 
 use quorate::NodeId;
 use quorate::engine::Engine;
-use testkit::workbench::{Bounds, Choice, Search, Workbench, search};
+use quorate_testkit::workbench::{Bounds, Choice, Search, Workbench, search};
 
 /// Returns the maximum number of states in a search. The default is small enough for an ordinary
 /// test run.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate::NodeId;
 use quorate::engine::Engine;
 use quorate::runtime::Role;
-use testkit::protocol::{Cluster, Packet, timing, voters};
+use quorate_testkit::protocol::{Cluster, Packet, timing, voters};
 
 #[derive(Clone, Copy, Debug)]
 enum Move {

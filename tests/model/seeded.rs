@@ -1,9 +1,9 @@
 //! Tests of the model checker itself: it finds seeded bugs, by short runs.
 
-use consensus_api::internal::mutation::mutate;
 use quorate::config::RaftConfig;
 use quorate::{NodeId, Raft};
-use testkit::workbench::{Search, Workbench, search};
+use quorate_consensus_api::internal::mutation::mutate;
+use quorate_testkit::workbench::{Search, Workbench, search};
 
 use crate::{bounds, led};
 

@@ -1,11 +1,11 @@
 //! Tests that each checker of the single-cluster simulator detects a seeded bug while all other
 //! checkers are disabled.
 
-use consensus_api::internal::mutation::mutate;
 use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
-use testkit::checkers::CHECKERS;
-use testkit::simulator::{Plan, Run};
+use quorate_consensus_api::internal::mutation::mutate;
+use quorate_testkit::checkers::CHECKERS;
+use quorate_testkit::simulator::{Plan, Run};
 
 use crate::options;
 

@@ -1,12 +1,12 @@
 //! Tests that degraded runs detect each seeded bug in the rules for slow and full members, by the
 //! property that states the rule.
 
-use consensus_api::internal::mutation::mutate;
 use quorate::config::RaftConfig;
 use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
-use testkit::groups::{self, Property};
-use testkit::simulator::{DEGRADED_CASES, Plan, Run};
+use quorate_consensus_api::internal::mutation::mutate;
+use quorate_testkit::groups::{self, Property};
+use quorate_testkit::simulator::{DEGRADED_CASES, Plan, Run};
 
 use crate::hosted::files::Files;
 use crate::options;

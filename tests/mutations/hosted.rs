@@ -6,9 +6,9 @@ pub(crate) mod files;
 #[path = "../groups/options.rs"]
 mod options;
 
-use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
-use testkit::groups::{Failed, Plan, Property, run};
+use quorate_consensus_api::internal::mutation::mutate;
+use quorate_testkit::groups::{Failed, Plan, Property, run};
 
 /// Each property, with a seeded bug that violates it. No seeded bug violates only `Deadlines`;
 /// `tests/groups/incidents.rs` tests that property.

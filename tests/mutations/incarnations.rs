@@ -1,9 +1,9 @@
 //! Tests that each property of the simulation of incarnations detects a seeded bug while all other
 //! properties are disabled.
 
-use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
-use testkit::incarnations::{Failed, Plan, Property, run};
+use quorate_consensus_api::internal::mutation::mutate;
+use quorate_testkit::incarnations::{Failed, Plan, Property, run};
 
 use crate::hosted::files::Files;
 

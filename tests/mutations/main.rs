@@ -64,7 +64,7 @@ fn catalogue_matches_code() {
     let mut in_code = BTreeSet::new();
     for directory in [
         "consensus-api",
-        "credentials",
+        "support/net",
         "raft",
         "paxos",
         "node",

@@ -1,9 +1,9 @@
 //! Tests that the simulator, running on real files, detects a storage that accepts an older copy of
 //! its files.
 
-use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
-use testkit::simulator::{Faults, Plan, Run};
+use quorate_consensus_api::internal::mutation::mutate;
+use quorate_testkit::simulator::{Faults, Plan, Run};
 
 #[path = "../simulation/files.rs"]
 mod files;

@@ -1,8 +1,8 @@
 //! Tests that the simulation of a service detects the seeded bugs of states on disk, timers and
 //! change streams.
 
-use consensus_api::internal::mutation::mutate;
 use quorate::Raft;
+use quorate_consensus_api::internal::mutation::mutate;
 
 use crate::catalogue::OF_SERVICES;
 use crate::programs::on_disk;

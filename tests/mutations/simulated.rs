@@ -1,9 +1,9 @@
 //! Runs simulations with one seeded bug enabled.
 
-use consensus_api::internal::mutation::mutate;
 use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
-use testkit::simulator::{Plan, Run};
+use quorate_consensus_api::internal::mutation::mutate;
+use quorate_testkit::simulator::{Plan, Run};
 
 use crate::catalogue::Mutation;
 use crate::{degraded, hosted, incarnations, options, services};

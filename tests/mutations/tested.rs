@@ -13,7 +13,7 @@ const TIME_MAX: Duration = Duration::from_secs(240);
 /// Returns the suites that run against a bug in `part`: the name of each layer, and its arguments
 /// for `cargo test`.
 pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static str])] {
-    const ON: &str = "--features=consensus-api/mutations";
+    const ON: &str = "--features=quorate-consensus-api/mutations";
     const ROOT_ON: &str = "--features=__mutations";
     const RAFT: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-raft", ON]);
     const PAXOS: (&str, &[&str]) = (
@@ -73,7 +73,7 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
             "incidents::raft::",
         ],
     );
-    const PORT: (&str, &[&str]) = ("unit tests", &["-p", "quorate-credentials", ON, "--lib"]);
+    const PORT: (&str, &[&str]) = ("unit tests", &["-p", "quorate-net", ON, "--lib"]);
     macro_rules! cluster {
         ($filter:literal) => {
             &[(

@@ -361,14 +361,15 @@ async fn lines_from_other_threads_name_their_node() {
 async fn storage_warnings_name_their_node() {
     use quorate::FileLog;
     use quorate::config::FileLogConfig;
-    use storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+    use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 
     let capture = global_capture();
     // One of these operations removes the older snapshot.
     for nth in 1..8 {
         let plan = FaultPlan::default();
-        let directory =
-            plan.over(storage_file::internal::simulated::SimulatedDisk::new(nth).folder("/log"));
+        let directory = plan.over(
+            quorate_storage_file::internal::simulated::SimulatedDisk::new(nth).folder("/log"),
+        );
         let config = FileLogConfig::default().segment_bytes(1 << 20);
         let node = lone_node("files", Sum(0))
             .storage(FileLog::open_in_with_config(directory, config).unwrap())

@@ -10,7 +10,6 @@ use std::thread;
 use std::time::Duration;
 
 use futures::future::join_all;
-use node::internal::{MetricValue, NodeInternals};
 use quorate::config::ApplyOn;
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::local::MemoryLog;
@@ -18,6 +17,7 @@ use quorate::machine::Index;
 use quorate::storage::Identity;
 use quorate::transport::{Frame, Lane, SendError, Transport, TransportError, TransportEvent};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, Queryable, ReadLevel, StateMachine};
+use quorate_node::internal::{MetricValue, NodeInternals};
 use tests::faulty_log::{DiskFaults, FaultyLog};
 use tests::links::{LinkedTransport, Links};
 use tests::selected::{self, Selected};

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::AdminRequest;
-use node::low_level::Action;
 use quorate::NodeId;
 use quorate::admin::Membership;
 use quorate::engine::{Engine, EntryKind, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::transport::{ConnectionState, Frame, PeerConnection};
+use quorate_node::AdminRequest;
+use quorate_node::low_level::Action;
 
 use crate::replica::stepped::kind;
 use crate::replica::trio::Trio;

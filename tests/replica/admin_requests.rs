@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use node::AdminRequest;
 use quorate::engine::Engine;
 use quorate::{Error, NodeId};
+use quorate_node::AdminRequest;
 
 use crate::replica::trio::{FOLLOWER, LEADER, STEP, Trio};
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::low_level::ApplyWork;
 use quorate::engine::{Engine, Op, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::runtime::Role;
 use quorate::storage::DiskSpace;
 use quorate::{Error, NodeId};
+use quorate_node::low_level::ApplyWork;
 
 use crate::replica::stepped::{mark, member};
 use crate::replica::trio::{FOLLOWER, LEADER, Trio};

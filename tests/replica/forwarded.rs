@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use node::low_level::{Applier, Reply};
-use node::{AdminRequest, SessionAnswer};
 use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::machine::SessionId;
 use quorate::runtime::Role;
 use quorate::storage::SessionOp;
 use quorate::{ApplyContext, Error, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate_node::low_level::{Applier, Reply};
+use quorate_node::{AdminRequest, SessionAnswer};
 use serde::{Deserialize, Serialize};
 
 use crate::replica::trio::{HANDSHAKE, STEP, Trio};

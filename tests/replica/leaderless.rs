@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::AdminRequest;
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Entry, EntryKind};
 use quorate::machine::Index;
 use quorate::storage::DiskSpace;
 use quorate::transport::Frame;
 use quorate::{Error, NodeId, Paxos};
+use quorate_node::AdminRequest;
 
 use crate::replica::trio::{HANDSHAKE, STEP, Trio};
 

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use node::AdminRequest;
 use quorate::engine::{Engine, Generation, SnapshotMark};
 use quorate::machine::Index;
 use quorate::runtime::StoreId;
 use quorate::{NodeConfig, NodeId};
-use testkit::protocol::voters;
+use quorate_node::AdminRequest;
+use quorate_testkit::protocol::voters;
 
 use crate::replica::stepped::Store;
 use crate::replica::trio::{STEP, Trio};

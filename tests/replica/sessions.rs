@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::low_level::{Applier, ApplyWork};
 use quorate::engine::{Engine, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::storage::SessionOp;
+use quorate_node::low_level::{Applier, ApplyWork};
 use tests::sum::Sum;
 
 use crate::replica::stepped::SteppedReplica;

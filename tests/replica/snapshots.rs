@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use node::low_level::{Action, ApplyWork};
 use quorate::Error;
 use quorate::engine::{Engine, Time};
 use quorate::machine::Index;
+use quorate_node::low_level::{Action, ApplyWork};
 
 use crate::replica::stepped::{mark, member};
 use crate::replica::trio::{LEADER, Trio};

@@ -4,9 +4,6 @@ use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
-use node::low_level::{
-    ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup,
-};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Entry, EntryKind, Generation, SnapshotMark, Time};
 use quorate::machine::{Index, LogTime};
@@ -14,7 +11,10 @@ use quorate::runtime::{ClusterName, StoreId};
 use quorate::storage::{Identity, Recovered};
 use quorate::transport::{Frame, Incarnation, TransportEvent};
 use quorate::{NodeConfig, NodeId};
-use testkit::protocol::{EngineDisk, voters};
+use quorate_node::low_level::{
+    ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, Outputs, Replica, ReplicaSetup,
+};
+use quorate_testkit::protocol::{EngineDisk, voters};
 
 /// The first byte of the request that agrees on a cluster version, which is no command.
 const AGREEMENT: u8 = 4;
@@ -60,7 +60,7 @@ impl Store {
 }
 
 /// A replica whose outputs are executed immediately, and only when the test asks for it. In
-/// contrast, the simulator's [`Member`](testkit::simulator::Member) executes all outputs after
+/// contrast, the simulator's [`Member`](quorate_testkit::simulator::Member) executes all outputs after
 /// random delays.
 pub(crate) struct SteppedReplica<E: Engine> {
     replica: Replica<E, u8, u8>,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use node::AdminRequest;
 use quorate::engine::{Engine, Generation};
 use quorate::health::{Findings, ProblemKind};
 use quorate::machine::{Index, LogTime};
 use quorate::storage::DiskSpace;
 use quorate::{Error, NodeConfig, NodeId, ReadLevel, Status};
+use quorate_node::AdminRequest;
 
 use crate::replica::trio::{STEP, Trio};
 

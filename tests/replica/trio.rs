@@ -5,8 +5,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use node::AdminRequest;
-use node::low_level::{Action, ApplyWork, OutgoingFrame};
 use quorate::admin::Membership;
 use quorate::engine::{Engine, Time};
 use quorate::machine::{Index, LogTime};
@@ -14,7 +12,9 @@ use quorate::runtime::{Role, StoreId};
 use quorate::storage::SessionOp;
 use quorate::transport::{Frame, Incarnation, Lane, TransportEvent};
 use quorate::{Error, NodeConfig, NodeId};
-use testkit::protocol::voters;
+use quorate_node::AdminRequest;
+use quorate_node::low_level::{Action, ApplyWork, OutgoingFrame};
+use quorate_testkit::protocol::voters;
 
 use crate::replica::stepped::{SteppedReplica, Store, kind, member};
 

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use node::AdminRequest;
 use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, NodeId};
+use quorate_node::AdminRequest;
 
 use crate::replica::trio::{STEP, Trio};
 

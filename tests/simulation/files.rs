@@ -4,12 +4,12 @@
 use std::fmt;
 use std::io::ErrorKind;
 
-use consensus_api::StorageError;
-use storage_file::internal::faulty::{Failure, FaultPlan, Operation};
-use storage_file::internal::simulated::{Faults, SimulatedDisk};
-use storage_file::{FileLog, FileLogConfig};
-use testkit::Random;
-use testkit::simulator::{DiskFault, Medium};
+use quorate_consensus_api::StorageError;
+use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::{FileLog, FileLogConfig};
+use quorate_testkit::Random;
+use quorate_testkit::simulator::{DiskFault, Medium};
 
 const DIRECTORY: &str = "/log";
 const SECTOR_BYTES: usize = 512;

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate::engine::Engine;
-use testkit::simulator::{Faults, Plan, Report, Run, absent, run};
+use quorate_testkit::simulator::{Faults, Plan, Report, Run, absent, run};
 
 /// Minimum number of seeds. More seeds run while time is left.
 const SEEDS_MIN: u64 = 100;

@@ -6,8 +6,8 @@ use std::any::Any;
 
 use quorate::NodeId;
 use quorate::engine::Engine;
-use testkit::Random;
-use testkit::simulator::Plan;
+use quorate_testkit::Random;
+use quorate_testkit::simulator::Plan;
 
 /// Returns a function that gives the engine options of each node for `plan`.
 pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {

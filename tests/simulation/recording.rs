@@ -1,13 +1,13 @@
 //! Tests of recordings: recording does not change a run, and the viewer works in a browser.
 
-use consensus_api::NodeId;
 use quorate::Raft;
+use quorate_consensus_api::NodeId;
+use quorate_testkit::recording::{Event, Kind, Recording};
+use quorate_testkit::simulator::{Plan, Run};
 use serde_json::{Value, json};
-use testkit::recording::{Event, Kind, Recording};
-use testkit::simulator::{Plan, Run};
 use tests::browser::Browser;
 
-fn recorded(seed: u64, events_max: usize) -> (Run, testkit::simulator::Report) {
+fn recorded(seed: u64, events_max: usize) -> (Run, quorate_testkit::simulator::Report) {
     let plan = Plan {
         seed,
         steps: 5_000,
@@ -29,7 +29,7 @@ fn recording_leaves_run_unchanged() {
             nodes: Some(3),
             faults: None,
         };
-        let plain = testkit::simulator::run::<Raft>(plan).unwrap();
+        let plain = quorate_testkit::simulator::run::<Raft>(plan).unwrap();
         let (run, report) = recorded(seed, 1_000);
         assert_eq!(
             (plain.trace, plain.steps, plain.counts),

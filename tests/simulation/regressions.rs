@@ -1,7 +1,7 @@
 //! Seeds that once failed. Each test is named after the behaviour that its seed checks.
 
 use quorate::engine::Engine;
-use testkit::simulator::{Faults, Plan, Report, Run};
+use quorate_testkit::simulator::{Faults, Plan, Report, Run};
 
 use super::plan;
 

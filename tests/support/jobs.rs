@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use consensus_api::internal::lock;
 use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use quorate::machine::{LogTime, Member};
 use quorate::outbox::{Outbox, OutboxQueue};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
+use quorate_consensus_api::internal::lock;
 use serde::{Deserialize, Serialize};
 
 /// A command of [`Jobs`].

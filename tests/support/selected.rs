@@ -39,7 +39,7 @@ pub struct Selected;
 impl EngineChoice for Selected {
     fn start<S: StateMachine, D, L: LogStorage, T: Transport>(
         builder: Builder<S, D, Self, L, T>,
-    ) -> Result<node::Node<S, D>, StartError> {
+    ) -> Result<quorate_node::Node<S, D>, StartError> {
         with_engine!(E => builder.engine::<E>().start())
     }
 

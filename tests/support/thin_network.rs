@@ -7,9 +7,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
 use quorate::Tcp;
 use quorate::transport::Incoming;
+use quorate_consensus_api::internal::lock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, copy, duplex, split};
 use tokio::time::{Instant, sleep_until};
 

@@ -29,10 +29,10 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
         &["quorate-consensus-api", "quorate-paxos", "quorate-node"],
         &[],
     ),
-    ("quorate-credentials", &["quorate-consensus-api"], &[]),
+    ("quorate-net", &["quorate-consensus-api"], &[]),
     (
         "quorate-transport-tcp",
-        &["quorate-consensus-api", "quorate-credentials"],
+        &["quorate-consensus-api", "quorate-net"],
         &["quorate-testkit"],
     ),
     ("quorate-durable", &[], &[]),
@@ -58,11 +58,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
     ),
     (
         "quorate-client",
-        &[
-            "quorate-consensus-api",
-            "quorate-credentials",
-            "quorate-node",
-        ],
+        &["quorate-consensus-api", "quorate-net", "quorate-node"],
         &["quorate-testkit"],
     ),
     (
@@ -79,7 +75,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
         "quorate-discovery",
         &[
             "quorate-consensus-api",
-            "quorate-credentials",
+            "quorate-net",
             "quorate-durable",
             "quorate-node",
             "quorate-storage-file",
@@ -117,7 +113,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
         "quorate-status-page",
         &[
             "quorate-consensus-api",
-            "quorate-credentials",
+            "quorate-net",
             "quorate-node",
             "quorate-partitions",
         ],

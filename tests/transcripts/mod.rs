@@ -6,8 +6,8 @@ use std::path::Path;
 
 use quorate::engine::Engine;
 #[cfg(feature = "raft")]
-use testkit::transcript::play;
-use testkit::transcript::{HardState, check_directory};
+use quorate_testkit::transcript::play;
+use quorate_testkit::transcript::{HardState, check_directory};
 
 /// Runs all scripts of an engine, and compares the results with the transcripts.
 fn check<E: Engine>(directory: &str, hard_state: Option<HardState>) {

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use consensus_api::NodeId;
-use credentials::internal::{AcceptLoop, ConnectionLimit};
-use credentials::{ByteStream, Incoming, Socket};
+use quorate_consensus_api::NodeId;
+use quorate_net::internal::{AcceptLoop, ConnectionLimit};
+use quorate_net::{ByteStream, Incoming, Socket};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::Prng;
-use consensus_api::internal::Backoff;
+use quorate_consensus_api::Prng;
+use quorate_consensus_api::internal::Backoff;
 
 /// Exponential backoff with full jitter: each delay is uniform between zero and a bound that
 /// doubles. The jitter keeps nodes that were disconnected at the same time from reconnecting at the

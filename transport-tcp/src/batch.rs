@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 
 use bytes::{Buf, Bytes, BytesMut};
-use consensus_api::{Frame, Lane};
+use quorate_consensus_api::{Frame, Lane};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use crate::frame::{FrameEncoder, HEADER_BYTES, Kind};

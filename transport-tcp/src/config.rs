@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{OptionError, options};
+use quorate_consensus_api::{OptionError, options};
 
 options! {
     /// Limits and timeouts of the [`Tcp`](crate::Tcp) transport. Start from the default and change

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
-use consensus_api::Frame;
+use quorate_consensus_api::Frame;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::frame::{FrameError, GROUP, HEADER_BYTES, Header, Kind, MAGIC, VERSION_UNAGREED};

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use consensus_api::internal::Backoff;
-use consensus_api::{Frame, Lane, NodeId, TransportEvent};
-use credentials::{ByteStream, Dialer as _, SharedDialer, Socket, printable};
+use quorate_consensus_api::internal::Backoff;
+use quorate_consensus_api::{Frame, Lane, NodeId, TransportEvent};
+use quorate_net::{ByteStream, Dialer as _, SharedDialer, Socket, printable};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -292,7 +292,7 @@ impl Dialer {
         let key = security
             .secret
             .as_ref()
-            .map(credentials::Secret::proving_key);
+            .map(quorate_net::Secret::proving_key);
         let handshake = Handshake::connect(
             &mut socket,
             &self.registry,

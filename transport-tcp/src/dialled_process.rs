@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use consensus_api::{Incarnation, StoreId};
+use quorate_consensus_api::{Incarnation, StoreId};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

@@ -19,7 +19,7 @@
 //! A *lane* is the priority class of a frame: control, data or bulk.
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::{Frame, Lane};
+use quorate_consensus_api::{Frame, Lane};
 use thiserror::Error;
 
 pub(crate) const HEADER_BYTES: usize = 32;

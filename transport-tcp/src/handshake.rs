@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Frame, Incarnation, NodeId, StoreId};
-use credentials::{ByteStream, Key, Side, Socket};
+use quorate_consensus_api::{Frame, Incarnation, NodeId, StoreId};
+use quorate_net::{ByteStream, Key, Side, Socket};
 use tokio::io::AsyncWriteExt;
 
 use crate::caller::Caller;

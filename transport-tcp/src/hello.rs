@@ -22,7 +22,9 @@
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut};
-use consensus_api::{ClusterName, Identity, Incarnation, NodeId, PROTOCOL_VERSION, StoreId};
+use quorate_consensus_api::{
+    ClusterName, Identity, Incarnation, NodeId, PROTOCOL_VERSION, StoreId,
+};
 
 use crate::frame::FrameError;
 use crate::refusal::Refusal;

@@ -1,5 +1,5 @@
 //! TCP transport for the members of a quorate cluster, with checksummed frames and bounded memory.
-//! [`Tcp`] implements [`Transport`](consensus_api::Transport).
+//! [`Tcp`] implements [`Transport`](quorate_consensus_api::Transport).
 //!
 //! TLS (feature `tls`) adds encryption and mutual authentication by certificates. With a
 //! [`Secret`], only nodes that know the secret can connect. Without either, the handshake only
@@ -11,7 +11,7 @@
 //! ```
 //! use quorate_transport_tcp::{Tcp, TcpConfig};
 //!
-//! # #[tokio::main] async fn main() -> Result<(), consensus_api::TransportError> {
+//! # #[tokio::main] async fn main() -> Result<(), quorate_consensus_api::TransportError> {
 //! // Every node gets the same list, and listens on its own address in it.
 //! let peers = [(1, "127.0.0.1:0"), (2, "10.0.0.2:7000"), (3, "node-3.example:7000")];
 //! let transport = Tcp::bind(1, &peers).await?;
@@ -30,7 +30,7 @@
 //! Only the handshake response and pongs come back on that connection. So there is one connection
 //! per direction for the control and data lanes, with priority for control. A second connection,
 //! dialled on demand, carries the bulk lane, so that snapshots do not delay the other lanes. A
-//! third connection does the same for [large frames](consensus_api::Transport::send_large).
+//! third connection does the same for [large frames](quorate_consensus_api::Transport::send_large).
 //!
 //! ```text
 //!             ┌───────────── node 1 ─────────────┐                 ┌──── node 2 ────┐
@@ -46,18 +46,18 @@
 //!
 //! **Handshake.** Both sides send their cluster, node, engine, store, incarnation and protocol
 //! versions. On a mismatch the accepting node refuses with a reason. Both nodes report
-//! [`TransportEvent::Refused`](consensus_api::TransportEvent::Refused) at once, and then at growing
+//! [`TransportEvent::Refused`](quorate_consensus_api::TransportEvent::Refused) at once, and then at growing
 //! intervals while the mismatch lasts. The dialling node retries with backoff.
-//! [`Transport::peers`](consensus_api::Transport::peers) shows the state of each connection.
+//! [`Transport::peers`](quorate_consensus_api::Transport::peers) shows the state of each connection.
 //!
 //! **Loss.** When a connection breaks, its queued and unacknowledged frames are lost, and the node
-//! gets [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable). Until
-//! [`TransportEvent::Connected`](consensus_api::TransportEvent::Connected), frames to that peer are
+//! gets [`TransportEvent::Unreachable`](quorate_consensus_api::TransportEvent::Unreachable). Until
+//! [`TransportEvent::Connected`](quorate_consensus_api::TransportEvent::Connected), frames to that peer are
 //! refused, because they would be stale when delivered. The loss of a connection for bulk data or
 //! large frames is not reported: the node requests the lost data again. A new connection delivers
 //! nothing before its predecessor is revoked. A connection whose pings get no response is closed.
 //! If the peer's machine then refuses a new connection, the node also gets
-//! [`TransportEvent::Down`](consensus_api::TransportEvent::Down).
+//! [`TransportEvent::Down`](quorate_consensus_api::TransportEvent::Down).
 //!
 //! **Bounds.** Each outbox is bounded in bytes per lane; a full outbox refuses frames. The inbox is
 //! bounded in bytes per peer and purpose; a full inbox stops the reader, and the backpressure
@@ -106,8 +106,8 @@ mod tcp;
 mod tls;
 
 pub use config::TcpConfig;
-pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Resolver, Secret};
 pub use peers::Peers;
+pub use quorate_net::{ByteStream, Dialer, Incoming, IncomingSender, Resolver, Secret};
 pub use tcp::{Listener, Tcp};
 #[cfg(feature = "tls")]
 pub use tls::Tls;

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use consensus_api::{
+use quorate_consensus_api::{
     ConnectionState, Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError,
     StoreId,
 };
-use credentials::SharedDialer;
-use credentials::internal::PortTask;
+use quorate_net::SharedDialer;
+use quorate_net::internal::PortTask;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::{AbortHandle, JoinSet};

@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-use consensus_api::internal::lock;
-use consensus_api::{ConnectionState, Frame, Lane, SendError};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{ConnectionState, Frame, Lane, SendError};
 use tokio::sync::Notify;
 
 use crate::config::TcpConfig;
@@ -76,7 +76,7 @@ impl Outbox {
 
     /// Queues a frame. A frame for an unreachable peer is refused, so that the node does not wait
     /// for a response. The node may still consider the peer reachable, because a frame arrived
-    /// after [`TransportEvent::Unreachable`](consensus_api::TransportEvent::Unreachable).
+    /// after [`TransportEvent::Unreachable`](quorate_consensus_api::TransportEvent::Unreachable).
     pub(crate) fn try_push(&self, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let mut state = self.state();
         if frame.len() > state.frame_bytes_max {

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use consensus_api::{Incarnation, StoreId};
+use quorate_consensus_api::{Incarnation, StoreId};
 
 /// Number of replaced incarnations that are remembered per peer.
 const PAST_INCARNATIONS_MAX: usize = 8;

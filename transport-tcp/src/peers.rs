@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 /// The address of every member, as `host:port` or in the format of a [custom
 /// dialer](crate::Tcp::with_dialer). Names are resolved again for each connection.

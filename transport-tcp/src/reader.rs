@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Frame, NodeId};
-use credentials::{ByteStream, Socket};
+use quorate_consensus_api::{Frame, NodeId};
+use quorate_net::{ByteStream, Socket};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 use tracing::debug;

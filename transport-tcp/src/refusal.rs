@@ -8,7 +8,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use consensus_api::{ClusterName, NodeId, PeerRefusalKind};
+use quorate_consensus_api::{ClusterName, NodeId, PeerRefusalKind};
 use thiserror::Error;
 
 use crate::caller::Caller;

@@ -11,9 +11,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
-use credentials::{LogThrottle, printable};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
+use quorate_net::{LogThrottle, printable};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};

@@ -2,9 +2,9 @@
 
 use std::io;
 
-use consensus_api::health::Findings;
-use consensus_api::{Identity, NodeId, TransportError};
-use credentials::{ByteStream, Secret, Socket};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{Identity, NodeId, TransportError};
+use quorate_net::{ByteStream, Secret, Socket};
 
 use crate::close_reason::CloseReason;
 use crate::hello::NONCE_BYTES;

@@ -8,13 +8,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-use consensus_api::health::Findings;
-use consensus_api::internal::{ignore_poison, lock};
-use consensus_api::{
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::internal::{ignore_poison, lock};
+use quorate_consensus_api::{
     Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
     TransportError, TransportEvent,
 };
-use credentials::{Dialer, Incoming, Resolver, Secret, SharedDialer, TcpDialer};
+use quorate_net::{Dialer, Incoming, Resolver, Secret, SharedDialer, TcpDialer};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;

@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::internal::lock;
-use consensus_api::{ClusterName, NodeId, TransportError};
-use credentials::ByteStream;
-use credentials::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{ClusterName, NodeId, TransportError};
+use quorate_net::ByteStream;
+use quorate_net::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;

@@ -7,7 +7,7 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport,
     TransportEvent,
 };

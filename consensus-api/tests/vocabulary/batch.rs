@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_consensus_api::{Batch, Entry, Generation, Index, NodeId, Op};
-use testkit::conformance::Model;
+use quorate_testkit::conformance::Model;
 
 use crate::strategies::{entries, many_ops};
 

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use quorate_consensus_api::{Entry, Generation, Index, LogSummary, NodeId, Op, Run};
-use testkit::conformance::Model;
+use quorate_testkit::conformance::Model;
 
 use crate::strategies::{INDEX_END, generations, indices, many_ops};
 

@@ -4,9 +4,9 @@ use std::io::{Write, stdout};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use program::{address, duration};
 use quorate::client::{ClientCredentials, Secret};
 use quorate_partitions::{RemoteConfig, RemotePartitions};
+use quorate_program::{address, duration};
 use quorate_transactions::{Table, TransactionName};
 
 use crate::{CLUSTER, Failure, accounts};

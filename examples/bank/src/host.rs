@@ -4,18 +4,18 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use program::resources::memory_limit_bytes;
-use program::signals::Termination;
-use program::{address, duration, size};
 use quorate::client::{ClientAccess, Permission};
 use quorate::config::{ClientListenerConfig, NodeConfig};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::{Host, MultiPaxos, Paxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, PlannerConfig};
+use quorate_program::resources::memory_limit_bytes;
+use quorate_program::signals::Termination;
+use quorate_program::{address, duration, size};
 use quorate_service::Reloader;
+use quorate_status_page::StatusPageConfig;
 use quorate_transactions::{Table, Tablet};
-use status_page::StatusPageConfig;
 use tokio::net::TcpListener;
 
 use crate::{CLUSTER, Failure};

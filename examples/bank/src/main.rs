@@ -15,7 +15,7 @@ mod host;
 
 use std::process::ExitCode;
 
-use program::{LogOptions, command_line, print_error};
+use quorate_program::{LogOptions, command_line, print_error};
 use quorate_transactions::Error;
 use tokio::runtime::Runtime;
 

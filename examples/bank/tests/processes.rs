@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-use tests::process_cluster::ProcessCluster;
+use quorate_tests::process_cluster::ProcessCluster;
 
 const BANK: &str = env!("CARGO_BIN_EXE_bank");
 

@@ -6,14 +6,14 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use disk_partitions::{CLUSTER, Command, Operation, Texts};
-use program::signals::Termination;
-use program::{LogOptions, address, command_line, print_error, size};
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::disk::{DiskError, OnDisk};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::{Host, MultiPaxos, NodeConfig, Paxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, RemotePartitions};
+use quorate_program::signals::Termination;
+use quorate_program::{LogOptions, address, command_line, print_error, size};
 
 /// A store of texts in partitions on disk
 #[derive(Parser)]

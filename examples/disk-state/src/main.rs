@@ -27,14 +27,14 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use program::resources::memory_limit_bytes;
-use program::{LogFormat, Logging, address, print_error};
 use quorate::client::{ClientAccess, InProcess, Permission, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
 };
 use quorate::{Client, ClientListener, FileLog, Node, NodeConfig, Raft, Tcp};
+use quorate_program::resources::memory_limit_bytes;
+use quorate_program::{LogFormat, Logging, address, print_error};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Deserialize;
 use tokio::io::AsyncBufReadExt;

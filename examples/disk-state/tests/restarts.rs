@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use tests::ports::free_ports;
-use tests::process::{Dialog, output_of};
-use tests::wait::eventually_blocking;
+use quorate_tests::ports::free_ports;
+use quorate_tests::process::{Dialog, output_of};
+use quorate_tests::wait::eventually_blocking;
 
 struct Member {
     dialog: Dialog,
@@ -120,7 +120,7 @@ fn survivor_after_kill_is_recovered_by_quorate() {
     member.send_until("greeting hello", "set");
     drop(member);
     let recover = |words: &[&str]| {
-        let mut quorate = Command::new(tests::programs::operator_tool());
+        let mut quorate = Command::new(quorate_tests::programs::operator_tool());
         output_of(
             quorate
                 .current_dir(&directory)

@@ -6,10 +6,10 @@
 use std::net::TcpStream;
 use std::process::Command;
 
+use quorate_tests::http;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually_blocking;
 use serde_json::{Value, json};
-use tests::http;
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually_blocking;
 
 fn start_all(cluster: &mut ProcessCluster) {
     let serve = format!(

@@ -22,9 +22,6 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Json, Router, routing::get};
 use clap::{Parser, Subcommand};
-use program::resources::memory_limit_bytes;
-use program::signals::Termination;
-use program::{LogOptions, address, command_line, print_error};
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::transport::{Incoming, Secret};
@@ -32,6 +29,9 @@ use quorate::{
     ApplyContext, Client, FileLog, Node, NodeId, Queryable, Raft, StateMachine, Tcp,
     snapshot_with_serde,
 };
+use quorate_program::resources::memory_limit_bytes;
+use quorate_program::signals::Termination;
+use quorate_program::{LogOptions, address, command_line, print_error};
 use quorate_service::gateway::http_port;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};

@@ -5,10 +5,10 @@
 
 use std::process::Command;
 
-use tests::http;
-use tests::process::Dialog;
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually_blocking;
+use quorate_tests::http;
+use quorate_tests::process::Dialog;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually_blocking;
 
 fn program(cluster: &ProcessCluster, id: u64, arguments: &str) -> Command {
     let urls = [1, 2, 3]

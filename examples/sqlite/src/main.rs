@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::Uri;
 use clap::Args;
-use program::address;
 use quorate::Raft;
 use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
+use quorate_program::address;
 use quorate_service::{ClientFlags, Context, MemberSetup, Service, ServiceError};
 use replicated_sqlite::{Command, Outcome, Sqlite, Statement, cluster_name};
 use tokio::net::TcpListener;

@@ -15,8 +15,8 @@ use quorate::config::ClientListenerConfig;
 use quorate::{
     ApplyContext, FileLog, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde,
 };
+use quorate_status_page::{PagePassword, StatusPageConfig};
 use serde::{Deserialize, Serialize};
-use status_page::{PagePassword, StatusPageConfig};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use program::{Explanation, duration};
 use quorate::admin::AdminClient;
 use quorate::archive::{
     Archive, ArchiveRange, ArchiveSurvey, Archiver, ArchiverConfig, ArchiverEvent,
@@ -13,6 +12,7 @@ use quorate::archive::{
 use quorate::internal::byte_size;
 use quorate::machine::LogTime;
 use quorate::offline::{History, Loss, Until};
+use quorate_program::{Explanation, duration};
 use serde_json::{Value, json};
 
 use crate::backup::{interruption, spinner, with_spinner};

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use indicatif::{ProgressBar, ProgressStyle};
-use program::{Explain, Explanation};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
 use quorate::internal::program_name;
+use quorate_program::{Explain, Explanation};
 use serde_json::{Value, json};
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncSeek, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};
@@ -115,7 +115,7 @@ pub(crate) async fn store<T>(
         .persist(&destination)
         .map_err(|error| write_error(error.error))?;
     // The backup is in place even if the directory's permissions do not allow the sync.
-    let _ = tokio::task::spawn_blocking(move || durable::sync_name(&destination)).await;
+    let _ = tokio::task::spawn_blocking(move || quorate_durable::sync_name(&destination)).await;
     Ok(info)
 }
 

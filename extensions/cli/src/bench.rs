@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{Args, ValueEnum, value_parser};
 use futures::future::try_join_all;
-use program::{duration, size};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::internal::program_name;
 use quorate_load::{Ladder, OpenLoop, Report, Series};
+use quorate_program::{duration, size};
 use serde_json::json;
 use tokio::time::timeout;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
-use program::{Explain, Explanation, address};
 use quorate::admin::{AdminClient, Membership};
 use quorate::{Error, NodeId};
+use quorate_program::{Explain, Explanation, address};
 use serde_json::json;
 
 use crate::console::{confirm, print};

@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::{Explain, Explanation};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::internal::check_directory_cluster;
 use quorate::offline::{EngineChange, change_member_engine};
+use quorate_program::{Explain, Explanation};
+use quorate_storage_file::StoppedLog;
+use quorate_storage_file::internal::{LogReplacement, locate_own_log};
 use serde_json::json;
-use storage_file::StoppedLog;
-use storage_file::internal::{LogReplacement, locate_own_log};
 
 use crate::console::print;
 use crate::failure::Failure;

@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
-use program::{Explain, Explanation};
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
 use quorate::runtime::PlacementStatus;
 use quorate::{Error, NodeId, Status};
 use quorate_partitions::{Map, PartitionsAdmin};
+use quorate_program::{Explain, Explanation};
 use tokio::time::timeout;
 
 use crate::failure::with_connection_remedy;

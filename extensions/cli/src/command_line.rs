@@ -120,7 +120,7 @@ pub(crate) enum Command {
     Bench(bench::Settings),
     /// Examine or repair the log of a stopped node, in its directory on this machine
     #[command(subcommand)]
-    Log(storage_file::tool::Action),
+    Log(quorate_storage_file::tool::Action),
     /// Print completions for a shell
     Completions {
         /// The shell

@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::Explanation;
 use quorate::client::{ClientCredentials, ClientTls, Secret};
 use quorate::transport::TransportError;
+use quorate_program::Explanation;
 
 #[derive(Args, Debug)]
 pub(crate) struct Credentials {
@@ -24,7 +24,7 @@ pub(crate) struct Credentials {
     #[arg(long, value_name = "FILE", env = "QUORATE_TLS_KEY", global = true)]
     tls_key: Option<PathBuf>,
     /// The name to expect in the nodes' certificates, if they do not name the endpoints' hosts
-    #[arg(long, value_name = "NAME", env = "QUORATE_TLS_SERVER_NAME", value_parser = |text: &str| Ok::<_, String>(program::name::parse(text)), global = true)]
+    #[arg(long, value_name = "NAME", env = "QUORATE_TLS_SERVER_NAME", value_parser = |text: &str| Ok::<_, String>(quorate_program::name::parse(text)), global = true)]
     tls_server_name: Option<String>,
 }
 

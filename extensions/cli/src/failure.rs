@@ -1,8 +1,8 @@
 //! [`Failure`]: the error of a command, and whether the command may have changed something.
 
-use program::{Explain, Explanation, print_error};
 use quorate::Error;
 use quorate::internal::program_name;
+use quorate_program::{Explain, Explanation, print_error};
 use serde_json::json;
 
 use crate::text::printable;

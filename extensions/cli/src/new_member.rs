@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::internal::{check_initial_member, check_new_name, program_name};
 use quorate::offline::{NewMember, check_empty};
+use quorate_program::Explanation;
+use quorate_storage_file::StoppedLog;
+use quorate_storage_file::internal::shell_word;
 use serde_json::{Value, json};
-use storage_file::StoppedLog;
-use storage_file::internal::shell_word;
 
 use crate::options::{Options, ServiceKind, node_id};
 use crate::text::printable_lines;

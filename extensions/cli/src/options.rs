@@ -5,11 +5,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use program::{address, name};
 use quorate::NodeId;
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::internal::{ServiceSignature, program_name};
+use quorate_program::{address, name};
 use serde_json::Value;
 
 use crate::credentials::Credentials;
@@ -103,7 +103,7 @@ impl Options {
     }
 
     /// Loads the secret and the certificates from their files.
-    pub fn read_credentials(&self) -> Result<ClientCredentials, program::Explanation> {
+    pub fn read_credentials(&self) -> Result<ClientCredentials, quorate_program::Explanation> {
         self.credentials.read()
     }
 
@@ -114,7 +114,7 @@ impl Options {
     }
 
     /// Returns the endpoints. Fails if there is no endpoint.
-    pub fn endpoints(&self) -> Result<Vec<&str>, program::Explanation> {
+    pub fn endpoints(&self) -> Result<Vec<&str>, quorate_program::Explanation> {
         let endpoints = self
             .endpoints
             .iter()
@@ -122,7 +122,7 @@ impl Options {
             .filter(|endpoint| !endpoint.is_empty());
         let endpoints: Vec<&str> = endpoints.collect();
         if endpoints.is_empty() {
-            return Err(program::Explanation::new("no node is given")
+            return Err(quorate_program::Explanation::new("no node is given")
                 .with_remedy("name some with --endpoint HOST:PORT"));
         }
         Ok(endpoints)
@@ -165,5 +165,5 @@ impl Options {
 
 /// Parses the ID of a node.
 pub(crate) fn node_id(text: &str) -> Result<NodeId, &'static str> {
-    program::node_id(text).map(NodeId)
+    quorate_program::node_id(text).map(NodeId)
 }

@@ -1,6 +1,6 @@
 //! Writes a large file with periodic syncs, so that it does not stall a log on the same disk.
 
-use durable::internal::SYNC_BYTES;
+use quorate_durable::internal::SYNC_BYTES;
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncReadExt, BufReader, copy_buf};
 

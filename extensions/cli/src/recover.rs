@@ -7,7 +7,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use program::{Explain, Explanation};
 use quorate::host::GroupId;
 use quorate::internal::{
     RecoveryInternals, acceptance_flags, check_survivor_cluster, nothing_done,
@@ -15,9 +14,10 @@ use quorate::internal::{
 use quorate::offline::{DatabaseCopy, Loss, OfflineError, Survivor, Until};
 use quorate::storage::StorageError;
 use quorate::{NodeId, StartError};
+use quorate_program::{Explain, Explanation};
+use quorate_storage_file::StoppedLog;
+use quorate_storage_file::internal::recover_command;
 use serde_json::{Value, json};
-use storage_file::StoppedLog;
-use storage_file::internal::recover_command;
 
 use crate::console::print;
 use crate::failure::Failure;

@@ -4,12 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup};
 use quorate::internal::NamedBackup;
 use quorate::offline::{self, BackupHistory, ENGINES, History, Loss, Until};
+use quorate_program::Explanation;
 use serde_json::json;
 
 use crate::backup;

@@ -28,7 +28,7 @@ const CLEAR: &str = "\x1b[2J\x1b[H";
 /// help, the version or the error of an invalid command line instead, if `words` call for that.
 pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
     let is_json = words.iter().any(|word| word == "--json");
-    match program::command_line::try_parse(CommandLine::definition(), words) {
+    match quorate_program::command_line::try_parse(CommandLine::definition(), words) {
         Ok(command_line) => run(&command_line).await,
         Err(error) if error.use_stderr() && is_json => {
             Failure::from(

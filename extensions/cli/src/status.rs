@@ -5,7 +5,6 @@
 use std::iter;
 use std::time::Duration;
 
-use program::Explanation;
 use quorate::Status;
 use quorate::admin::Membership;
 use quorate::health::{Contact, Health, MemberHealth, ProblemKind};
@@ -13,7 +12,8 @@ use quorate::internal::{approximate, byte_size};
 use quorate::machine::LogTime;
 use quorate::offline::engine_named;
 use quorate::runtime::Role;
-use status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
+use quorate_program::Explanation;
+use quorate_status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
 use crate::cluster_state::{ClusterState, NodeState};
 use crate::console::print;

@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use program::Explanation;
+use quorate_program::Explanation;
 use tempfile::TempPath;
 
 /// Resolves symbolic links in `file`. Rejects an existing destination, unless it is a regular file

@@ -1,6 +1,6 @@
 //! Text formatting for a terminal.
 
-pub(crate) use program::printable;
+pub(crate) use quorate_program::printable;
 
 /// Escapes the control characters in each line of `text`, and ends each line with a line feed.
 pub(crate) fn printable_lines(text: &str) -> String {

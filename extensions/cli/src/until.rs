@@ -6,7 +6,6 @@
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use program::Explanation;
 use quorate::admin::EngineKind;
 use quorate::host::GroupId;
 use quorate::machine::Index;
@@ -15,8 +14,9 @@ use quorate::offline::{
 };
 use quorate::storage::Entry;
 use quorate_partitions::internal::{holds_map, is_log_of_recovered_map};
+use quorate_program::Explanation;
+use quorate_storage_file::internal::locate_own_log;
 use serde_json::{Value, json};
-use storage_file::internal::locate_own_log;
 
 use crate::console::print;
 use crate::failure::Failure;

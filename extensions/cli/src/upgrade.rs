@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use futures::{StreamExt, stream};
-use program::Explanation;
 use quorate::NodeId;
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth, MemberReport};
 use quorate::host::GroupId;
+use quorate_program::Explanation;
 use serde_json::{Value, json};
 
 use crate::cluster_state::{ClusterState, endpoint_error};

@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use program::Explanation;
 use quorate::NodeId;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, ProblemKind};
 use quorate::internal::program_name;
 use quorate_partitions::{PartitionsAdmin, Report};
+use quorate_program::Explanation;
+use quorate_status_page::Problem;
 use serde_json::json;
-use status_page::Problem;
 use tokio::time::sleep;
 
 use crate::cluster_state::ClusterState;
@@ -28,7 +28,7 @@ pub(crate) struct Settings {
     #[arg(value_parser = node_id)]
     id: Option<NodeId>,
     /// Fail after this time
-    #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = program::duration::seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = quorate_program::duration::seconds)]
     timeout: Duration,
 }
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Error as NodeError, Index};
 use futures::FutureExt;
 use futures::future::join;
-use node::{Node, ReadLevel};
+use quorate_consensus_api::{Error as NodeError, Index};
+use quorate_node::{Node, ReadLevel};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
@@ -231,7 +231,7 @@ impl Coordination {
         let ended = status.wait_for(|status| status.stopped.is_some()).await;
         let cause = ended.ok().and_then(|status| status.stopped.clone());
         NodeError::Stopped {
-            cause: cause.unwrap_or(consensus_api::StopCause::RuntimeGone),
+            cause: cause.unwrap_or(quorate_consensus_api::StopCause::RuntimeGone),
         }
         .into()
     }

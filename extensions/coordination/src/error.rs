@@ -16,7 +16,7 @@ pub enum Error {
     /// The node returned an error. Check [`Error::may_have_happened`] to see whether the request
     /// may have been applied.
     #[error(transparent)]
-    Node(#[from] consensus_api::Error),
+    Node(#[from] quorate_consensus_api::Error),
     /// The lock, leadership or queue position was lost, because its lease ended or its key was
     /// deleted. **The request was not applied.**
     #[error(
@@ -48,7 +48,7 @@ impl Error {
 
     /// Returns the error for a response whose variant does not match the request.
     pub(crate) const fn unexpected_response() -> Self {
-        Self::Node(consensus_api::Error::outcome_unknown(
+        Self::Node(quorate_consensus_api::Error::outcome_unknown(
             "the response of the store does not match the request",
         ))
     }

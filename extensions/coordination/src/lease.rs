@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Clock, Time};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use node::SystemClock;
+use quorate_consensus_api::{Clock, Time};
+use quorate_node::SystemClock;
 use tokio::select;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -1,6 +1,6 @@
 //! [`Observer`]: a stream of the latest value of a key, unaffected by compaction.
 
-use node::ReadLevel;
+use quorate_node::ReadLevel;
 
 use crate::coordination::LOCAL_READ;
 use crate::queue::oldest_key_query;

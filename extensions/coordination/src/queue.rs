@@ -235,8 +235,8 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
-    use consensus_api::{ApplyContext, Index, LogTime, StateMachine};
     use futures::FutureExt;
+    use quorate_consensus_api::{ApplyContext, Index, LogTime, StateMachine};
     use tokio::time::timeout;
 
     use super::*;

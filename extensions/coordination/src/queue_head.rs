@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Error as NodeError;
+use quorate_consensus_api::Error as NodeError;
 use tokio::select;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

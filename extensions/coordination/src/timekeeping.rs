@@ -17,8 +17,8 @@
 
 use std::time::Duration;
 
-use consensus_api::Index;
-use node::{Node, ReadLevel};
+use quorate_consensus_api::Index;
+use quorate_node::{Node, ReadLevel};
 use tokio::time::{Instant, sleep};
 
 use crate::mutation::mutated;
@@ -35,7 +35,7 @@ const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 ///
 /// ```no_run
 /// # use quorate_coordination::{Store, keep_time};
-/// # async fn example(node: node::Node<Store>) {
+/// # async fn example(node: quorate_node::Node<Store>) {
 /// tokio::spawn(keep_time(node.clone()));
 /// # }
 /// ```

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::{ClusterId, NodeId};
+use quorate_consensus_api::{ClusterId, NodeId};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 

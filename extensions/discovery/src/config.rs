@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, options};
-use credentials::Secret;
+use quorate_consensus_api::{NodeId, options};
+use quorate_net::Secret;
 
 options! {
     /// Options of [`Discovery`](crate::Discovery). `expected`, `voters`, `voters_max`,

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use chacha20poly1305::aead::{Aead as _, KeyInit as _};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
-use credentials::Secret;
+use quorate_net::Secret;
 use serde::{Deserialize, Serialize};
 
 use crate::bootstrap;

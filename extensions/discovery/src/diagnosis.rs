@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::health::{Condition, ProblemKind};
-use node::internal::approximate;
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_node::internal::approximate;
 
 use crate::agent::Agent;
 use crate::machine::Machine;

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use consensus_api::health::Condition;
-use consensus_api::internal::lock;
-use consensus_api::{Address, Error, NodeId, StateMachine};
-use node::Node;
+use quorate_consensus_api::health::Condition;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Address, Error, NodeId, StateMachine};
+use quorate_node::Node;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::net::UdpSocket;
@@ -370,8 +370,8 @@ async fn supervise(mut tasks: JoinSet<()>, assigned: watch::Sender<AssignmentSta
 /// Returns the node ID of the log in `directory`, if there is a log.
 fn node_of_log(cluster: &str, directory: &Path) -> Result<Option<NodeId>, DiscoveryError> {
     // A node with a state on disk has its log in a subdirectory.
-    let log = storage_file::StoppedLog::locate(directory);
-    match storage_file::log_owner(log.as_deref().unwrap_or(directory)) {
+    let log = quorate_storage_file::StoppedLog::locate(directory);
+    match quorate_storage_file::log_owner(log.as_deref().unwrap_or(directory)) {
         Ok(Some((owner, _))) if owner != cluster => Err(DiscoveryError(format!(
             "{} holds a log of cluster {owner:?}, not of {cluster:?}; start with that cluster's name, or with an empty directory",
             directory.display()
@@ -423,7 +423,7 @@ fn random_u64() -> Result<u64, DiscoveryError> {
 
 #[cfg(test)]
 mod tests {
-    use ::tests::sum::Sum;
+    use ::quorate_tests::sum::Sum;
 
     use super::*;
 

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::ClusterId;
-use consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::ClusterId;
+use quorate_consensus_api::health::{Condition, ProblemKind};
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;

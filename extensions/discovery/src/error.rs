@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{fmt, io};
 
-use consensus_api::{AddressError, OptionError, TransportError};
+use quorate_consensus_api::{AddressError, OptionError, TransportError};
 use thiserror::Error;
 
 /// An error that prevents discovery from running. The message names the cause and the remedy.

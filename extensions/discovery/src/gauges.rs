@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::internal::{Exposition, MetricValue};
+use quorate_node::internal::{Exposition, MetricValue};
 
 use crate::machine::Machine;
 

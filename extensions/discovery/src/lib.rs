@@ -73,10 +73,10 @@ mod zones;
 
 pub use assignment::Assignment;
 pub use config::DiscoveryConfig;
-pub use credentials::Secret;
 pub use discovery::Discovery;
 pub use error::DiscoveryError;
 pub use machine::{Machine, MachineId};
+pub use quorate_net::Secret;
 
 #[cfg(test)]
 mod tests;

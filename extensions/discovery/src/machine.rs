@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::profile::Profile;

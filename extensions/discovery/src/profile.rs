@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::ClusterId;
+use quorate_consensus_api::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;

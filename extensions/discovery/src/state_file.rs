@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use durable::Access;
+use quorate_durable::Access;
 use serde::{Deserialize, Serialize};
 
 use crate::bootstrap::{InitialMembers, Vote};
@@ -87,7 +87,8 @@ impl StateFile {
         } else {
             Access::Umask
         };
-        durable::create_directory(directory, access).map_err(|error| failed(error.into()))?;
+        quorate_durable::create_directory(directory, access)
+            .map_err(|error| failed(error.into()))?;
         let state = match fs::read(&path) {
             Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damage_message(&path)))?),
             Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -105,7 +106,7 @@ impl StateFile {
         let content = encode(state).map_err(io::Error::other)?;
         // The log shares the directory, and deletes all files `*.new` when it opens.
         let temporary_path = self.path.with_extension("tmp");
-        Ok(durable::replace_file(
+        Ok(quorate_durable::replace_file(
             &self.path,
             &temporary_path,
             &content,
@@ -155,7 +156,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn state_file_is_durable_on_any_file_system() {
-        ::tests::strace::check_directory_creation(|directory| {
+        ::quorate_tests::strace::check_directory_creation(|directory| {
             let (file, _) = StateFile::open(directory, true).map_err(io::Error::other)?;
             file.save(&State::default())
         });

@@ -2,8 +2,8 @@
 //!
 //! A *standby* is a learner that has caught up, and so can take the vote of a voter.
 
-use consensus_api::{NodeId, Role};
-use node::Status;
+use quorate_consensus_api::{NodeId, Role};
+use quorate_node::Status;
 
 use crate::autopilot::task::{is_connected, reaches_quorum};
 use crate::machine::Machine;

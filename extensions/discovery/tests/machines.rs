@@ -10,12 +10,12 @@ use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::transport::Secret;
 use quorate::{FileLog, Node, NodeConfig, NodeId, Raft, Tcp};
 use quorate_discovery::{Assignment, Discovery, DiscoveryConfig, Machine};
+use quorate_tests::copy_directory;
+use quorate_tests::nodes::wait_for_warning;
+use quorate_tests::ports::free_ports;
+use quorate_tests::sum::{Sum, count_to, read_sum};
+use quorate_tests::wait::eventually;
 use tempfile::TempDir;
-use tests::copy_directory;
-use tests::nodes::wait_for_warning;
-use tests::ports::free_ports;
-use tests::sum::{Sum, count_to, read_sum};
-use tests::wait::eventually;
 use tokio::time::{sleep, timeout};
 
 const TIMEOUT: Duration = Duration::from_secs(90);

@@ -23,8 +23,8 @@ use std::sync::mpsc;
 use std::thread;
 
 use flags::{Action, RestoreFlags, Settings};
-use program::resources::memory_limit_bytes;
-use program::{Explanation, LogFormat};
+use quorate_program::resources::memory_limit_bytes;
+use quorate_program::{Explanation, LogFormat};
 use tokio::runtime::Runtime;
 
 /// File descriptors that a member reserves for its log, its snapshots and its peers.
@@ -34,7 +34,7 @@ const CONNECTIONS_MIN: usize = 16;
 
 fn main() -> ExitCode {
     // `etcdctl` shows and takes member IDs in this form.
-    consensus_api::internal::show_node_ids_in_hexadecimal();
+    quorate_consensus_api::internal::show_node_ids_in_hexadecimal();
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
             {
                 tracing::error!("{problem}");
             } else {
-                program::print_error("quorate-etcd", &problem);
+                quorate_program::print_error("quorate-etcd", &problem);
             }
             ExitCode::FAILURE
         }

@@ -1,12 +1,12 @@
 //! [`OperatorPort`]: the port for the program `quorate`, through which `quorate archive` follows
 //! the log.
 
-use program::Explanation;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::transport::Incoming;
 use quorate::{ClientListener, Node};
 use quorate_etcd::State;
+use quorate_program::Explanation;
 
 use crate::flags::Settings;
 use crate::listen::listen;

@@ -1,11 +1,11 @@
 //! The command `replay`: lists the commands in an archive, or in the directory of a stopped member.
 
 use clap::{CommandFactory, Parser};
-use program::replay::ReplayOptions;
-use program::{Explanation, LogFormat, Logging, command_line};
 use quorate::internal::{list_commands, select_replay};
 use quorate::offline::Until;
 use quorate_etcd::State;
+use quorate_program::replay::ReplayOptions;
+use quorate_program::{Explanation, LogFormat, Logging, command_line};
 
 /// Lists commands with their positions and times, to find the position for `restore --until`.
 #[derive(Parser)]

@@ -10,14 +10,14 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use consensus_api::ClusterName;
-use program::{Explanation, LogFormat, Logging};
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
 use quorate::internal::{NamedBackup, byte_size};
 use quorate::offline::{NewMember, Until, check_empty, replay};
 use quorate::{MultiPaxos, Paxos, Raft};
+use quorate_consensus_api::ClusterName;
 use quorate_etcd::{State, snapshot_to_backup, snapshot_to_backup_unverified};
+use quorate_program::{Explanation, LogFormat, Logging};
 
 use crate::flags::{EngineChoice, RestoreFlags, Settings};
 use crate::lifecycle::{DataDirectory, Origin};

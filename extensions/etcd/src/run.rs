@@ -5,11 +5,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use consensus_api::StopCause;
 use futures::future::join;
-use program::Explanation;
-use program::signals::Termination;
+use quorate_consensus_api::StopCause;
 use quorate_etcd::{Server, State};
+use quorate_program::Explanation;
+use quorate_program::signals::Termination;
 use tokio::time::sleep;
 
 use crate::clients::ClientPorts;
@@ -77,7 +77,7 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
             id.0,
             settings.announcement.client_urls.join(", ")
         );
-        program::systemd::notify_ready();
+        quorate_program::systemd::notify_ready();
         while ports.join_next().await.is_some() {}
     };
     let mut serve = pin!(serve);

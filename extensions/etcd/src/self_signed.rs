@@ -4,9 +4,9 @@ use std::error::Error;
 use std::fs;
 use std::time::{Duration, SystemTime};
 
-use credentials::tls::{Certificate, CertificateAudit, Source};
-use durable::Access;
+use quorate_durable::Access;
 use quorate_etcd::TlsConfig;
+use quorate_net::tls::{Certificate, CertificateAudit, Source};
 use rcgen::{CertificateParams, DnType, KeyPair};
 
 use crate::flags::SelfSigned;
@@ -48,7 +48,7 @@ fn generate(config: &TlsConfig, content: &SelfSigned) -> Result<(), Box<dyn Erro
     let key = KeyPair::generate()?;
     let certificate = params.self_signed(&key)?;
     if let Some(directory) = config.certificate.parent() {
-        durable::create_directory(directory, Access::OwnerOnly)?;
+        quorate_durable::create_directory(directory, Access::OwnerOnly)?;
     }
     // The certificate is written last, so that a crash never leaves it with another key.
     let _ = fs::remove_file(&config.certificate);
@@ -56,7 +56,7 @@ fn generate(config: &TlsConfig, content: &SelfSigned) -> Result<(), Box<dyn Erro
         (&config.key, key.serialize_pem()),
         (&config.certificate, certificate.pem()),
     ] {
-        durable::replace_file(
+        quorate_durable::replace_file(
             path,
             &path.with_extension("tmp"),
             text.as_bytes(),

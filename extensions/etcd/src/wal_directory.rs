@@ -5,8 +5,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use durable::Access;
-use program::Explanation;
+use quorate_durable::Access;
+use quorate_program::Explanation;
 
 /// The file in the data directory that names the log's directory, if that is elsewhere.
 const RECORD: &str = "wal-dir";
@@ -62,10 +62,10 @@ fn update_record(data: &Path, log: &Path, previous: Option<String>) -> Result<()
     if previous.as_ref() == Some(&path) {
         return Ok(());
     }
-    durable::create_directory(log, Access::OwnerOnly)
+    quorate_durable::create_directory(log, Access::OwnerOnly)
         .map_err(|error| format!("--wal-dir: {error}"))?;
     let temporary = record.with_extension("tmp");
-    durable::replace_file(&record, &temporary, path.as_bytes(), Access::Umask)
+    quorate_durable::replace_file(&record, &temporary, path.as_bytes(), Access::Umask)
         .map_err(|error| error.to_string())
 }
 
@@ -107,7 +107,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn wal_directory_is_durable_on_any_file_system() {
-        ::tests::strace::check_directory_creation(|log| {
+        ::quorate_tests::strace::check_directory_creation(|log| {
             check(tempfile::tempdir().unwrap().path(), log)
         });
     }

@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::io::{Write, stderr, stdout};
 
-use program::{Explanation, LogFormat, printable, report_error};
+use quorate_program::{Explanation, LogFormat, printable, report_error};
 
 /// The name at the beginning of each line on standard error.
 const PROGRAM: &str = "quorate-kv";

@@ -9,9 +9,9 @@
 
 use std::path::Path;
 
-use program::name;
 use quorate::backup::BackupInfo;
 use quorate::storage::log_owner;
+use quorate_program::name;
 use tokio::fs::File;
 
 use crate::console;

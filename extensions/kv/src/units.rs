@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub(crate) use program::address::{connect as connect_address, listen as listen_address};
-use program::{duration, size};
+pub(crate) use quorate_program::address::{connect as connect_address, listen as listen_address};
+use quorate_program::{duration, size};
 
 /// Parses a size in bytes, such as 64k, 1mb or 512Mi.
 pub(crate) fn bytes(text: &str) -> Result<usize, String> {
@@ -51,7 +51,7 @@ fn whole_units(
 /// Parses the name of a cluster or a zone.
 #[allow(clippy::unnecessary_wraps, reason = "the signature of a value parser")]
 pub(crate) fn name(text: &str) -> Result<String, String> {
-    Ok(program::name::parse(text))
+    Ok(quorate_program::name::parse(text))
 }
 
 /// Returns whether `address` is a loopback address.

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{ApplyContext, StateMachine};
+use quorate_consensus_api::internal::lock;
 use quorate_kv::internal::{Step, Store};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::{Engine, GroupId, NodeId, OptionError, StartError};
-use node::internal::{GroupBuilderInternals, HostInternals};
-use node::{Choice, Host};
+use quorate_consensus_api::{Engine, GroupId, NodeId, OptionError, StartError};
+use quorate_node::internal::{GroupBuilderInternals, HostInternals};
+use quorate_node::{Choice, Host};
 use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;
@@ -99,7 +99,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
 
     /// Sets the zone of each initial host, so that the initial partitions and the voters of the map
     /// are spread over the zones. Use the same list on each initial host. A host that
-    /// [joins](Self::join) later sets [`NodeConfig::zone`](node::NodeConfig::zone) instead.
+    /// [joins](Self::join) later sets [`NodeConfig::zone`](quorate_node::NodeConfig::zone) instead.
     #[must_use]
     pub fn zones(
         mut self,

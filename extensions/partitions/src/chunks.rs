@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::mem;
 
 use bytes::{Buf, Bytes};
-use consensus_api::Snapshot;
+use quorate_consensus_api::Snapshot;
 
 /// Writes `snapshot` into chunks of `chunk_bytes` bytes. Only the last chunk may be shorter. There
 /// is at least one chunk.

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{OptionError, options};
+use quorate_consensus_api::{OptionError, options};
 
 options! {
     /// The options of one host's partitions. The consensus groups themselves use the host's

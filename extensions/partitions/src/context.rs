@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
-use consensus_api::internal::{Backoff, Retry, RetrySafety};
-use consensus_api::internal::{ignore_poison, lock};
-use consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use futures::future::join_all;
-use node::internal::NodeInternals;
-use node::{Node, ReadLevel};
+use quorate_consensus_api::internal::{Backoff, Retry, RetrySafety};
+use quorate_consensus_api::internal::{ignore_poison, lock};
+use quorate_consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
+use quorate_node::internal::NodeInternals;
+use quorate_node::{Node, ReadLevel};
 
 use crate::config::PartitionsConfig;
 use crate::erased::{PartitionType, ShardHandle};

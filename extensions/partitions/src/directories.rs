@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, iter};
 
-use consensus_api::internal::database::{ExportFn, Records};
-use consensus_api::internal::lock;
-use consensus_api::{Failure, GroupId};
-use durable::Access;
-use durable::internal::LockedFile;
-use node::internal::OnDiskInternals;
-use node::{DiskError, Host, OnDisk};
+use quorate_consensus_api::internal::database::{ExportFn, Records};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Failure, GroupId};
+use quorate_durable::Access;
+use quorate_durable::internal::LockedFile;
+use quorate_node::internal::OnDiskInternals;
+use quorate_node::{DiskError, Host, OnDisk};
 
 use crate::builder::PartitionsBuilder;
 use crate::directory_lock::DirectoryLock;
@@ -112,7 +112,7 @@ impl<D: DiskPartition> Directories<D> {
     /// Creates and locks `root`, and removes the exports of an earlier process.
     pub(crate) fn new(root: &Path, open: Arc<OpenFn<D>>) -> io::Result<Self> {
         let root = std::path::absolute(root)?;
-        durable::create_directory(&root, Access::OwnerOnly)?;
+        quorate_durable::create_directory(&root, Access::OwnerOnly)?;
         let lock = File::create(root.join("LOCK"))?;
         let lock = LockedFile::exclusive(lock).map_err(|error| match error {
             TryLockError::WouldBlock => io::Error::other("another host uses it; stop that host"),
@@ -166,7 +166,7 @@ impl<D: DiskPartition> Directories<D> {
         let orphan = names
             .find(|name| !name.exists())
             .ok_or(io::ErrorKind::AlreadyExists)?;
-        durable::rename(&path, &orphan)?;
+        quorate_durable::rename(&path, &orphan)?;
         tracing::warn!(
             "group {group} has a database but no log, so the database is moved to {}; delete it once the partition is healthy",
             orphan.display()

@@ -6,9 +6,9 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
-use consensus_api::Failure;
-use consensus_api::internal::lock;
-use durable::internal::LockedFile;
+use quorate_consensus_api::Failure;
+use quorate_consensus_api::internal::lock;
+use quorate_durable::internal::LockedFile;
 use tokio::sync::watch;
 
 /// The lock's own share. `None` after a release.

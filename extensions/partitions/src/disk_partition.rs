@@ -2,7 +2,7 @@
 //!
 //! A *span* is a partition's key range or hash slot.
 
-use node::{DiskError, DiskQueryable, OnDisk};
+use quorate_node::{DiskError, DiskQueryable, OnDisk};
 
 use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
@@ -16,7 +16,7 @@ use crate::partition::Partition;
 /// other command.
 ///
 /// An implementation must guarantee the following, in addition to the contract of
-/// [`DiskStateMachine`](node::DiskStateMachine):
+/// [`DiskStateMachine`](quorate_node::DiskStateMachine):
 /// 1. **Declared keys.** A command or a query touches only the keys that [`keys`](Self::keys) and
 ///    [`query_keys`](Self::query_keys) return. A query without keys touches only the span that it
 ///    was made for: during a split, the database also holds other keys.
@@ -24,7 +24,7 @@ use crate::partition::Partition;
 ///    database reproduces the state of its keys, with their timers and index entries.
 /// 3. **No keys for pages and deletions.** `keys` returns no key for these commands, so a client
 ///    cannot send them.
-/// 4. **Any record key.** [`record`](node::DiskStateMachine::record) accepts every `u32`. The
+/// 4. **Any record key.** [`record`](quorate_node::DiskStateMachine::record) accepts every `u32`. The
 ///    partition stores its range and its exactly-once responses under the highest keys.
 /// 5. **Stable pages.** Old variants of the page command stay in the command type, because logs and
 ///    backups contain them.
@@ -42,7 +42,7 @@ pub trait DiskPartition: DiskQueryable {
 
     /// Returns the page with the lowest keys of `range`, or `None` if the database has no key in
     /// `range`. A page has at least one key, and no further key once it has about `bytes_max`
-    /// bytes. Runs beside [`apply`](node::DiskStateMachine::apply), like a query.
+    /// bytes. Runs beside [`apply`](quorate_node::DiskStateMachine::apply), like a query.
     ///
     /// # Errors
     /// An error of the database. A split tries again, and a backup fails.

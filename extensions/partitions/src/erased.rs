@@ -11,11 +11,11 @@ use std::marker::PhantomData;
 use std::ops::Deref;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Index, Payload, PayloadError, Raw, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use node::internal::{AnyNode, AnyNodeInternals, Erased, NodeInternals};
-use node::{Node, ReadLevel};
+use quorate_consensus_api::{GroupId, Index, Payload, PayloadError, Raw, Time};
+use quorate_node::internal::{AnyNode, AnyNodeInternals, Erased, NodeInternals};
+use quorate_node::{Node, ReadLevel};
 
 use crate::context::HostContext;
 use crate::error::Error;
@@ -198,7 +198,7 @@ impl ShardHandle {
     pub(crate) async fn read<A: Send + 'static>(
         &self,
         read: impl FnOnce(&dyn AnyShard) -> A + Send + 'static,
-    ) -> Result<A, consensus_api::Error> {
+    ) -> Result<A, quorate_consensus_api::Error> {
         self.read_at(ReadLevel::Linearizable, read).await
     }
 
@@ -207,7 +207,7 @@ impl ShardHandle {
         &self,
         level: ReadLevel,
         read: impl FnOnce(&dyn AnyShard) -> A + Send + 'static,
-    ) -> Result<A, consensus_api::Error> {
+    ) -> Result<A, quorate_consensus_api::Error> {
         let partition_type = self.partition_type;
         self.node
             .read_erased_internal(level, move |state| read(partition_type.shard(state)))

@@ -2,8 +2,8 @@
 //!
 //! The *map* is the replicated record of each partition's keys and hosts.
 
-use consensus_api::PayloadError;
-use consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::PayloadError;
+use quorate_consensus_api::internal::{Explain, Explanation};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -117,9 +117,9 @@ impl Error {
 
 /// Converts a replica's error. A fault of one replica becomes `Unavailable`, because another
 /// replica may serve the request.
-impl From<consensus_api::Error> for Error {
-    fn from(error: consensus_api::Error) -> Self {
-        use consensus_api::Error as NodeError;
+impl From<quorate_consensus_api::Error> for Error {
+    fn from(error: quorate_consensus_api::Error) -> Self {
+        use quorate_consensus_api::Error as NodeError;
         match error {
             NodeError::OutcomeUnknown { reason, .. } => Self::unknown(reason),
             NodeError::Refused { reason } | NodeError::WouldLoseQuorum { problem: reason } => {

@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{ConnectionState, NodeId, Payload, PeerConnection, PeerRefusalKind};
 use futures::future::join_all;
-use node::Host;
+use quorate_consensus_api::{ConnectionState, NodeId, Payload, PeerConnection, PeerRefusalKind};
+use quorate_node::Host;
 
 use crate::context::{Admission, HostContext};
 use crate::error::Error;

@@ -6,10 +6,10 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use consensus_api::GroupId;
-use consensus_api::health::Findings;
-use durable::internal::{Claim, Purpose, allocated_bytes};
-use node::internal::{StateFiles, UsageMonitor};
+use quorate_consensus_api::GroupId;
+use quorate_consensus_api::health::Findings;
+use quorate_durable::internal::{Claim, Purpose, allocated_bytes};
+use quorate_node::internal::{StateFiles, UsageMonitor};
 
 /// The prefix of the name of a replica's directory.
 pub(crate) const GROUP: &str = "group-";
@@ -20,7 +20,7 @@ pub(crate) const SCRATCH: &str = "tmp";
 #[derive(Clone)]
 pub(crate) struct HostDisk {
     pub(crate) root: PathBuf,
-    /// The user's [`export_bytes`](node::DiskStateMachine::export_bytes).
+    /// The user's [`export_bytes`](quorate_node::DiskStateMachine::export_bytes).
     pub(crate) export_bytes: fn(u64) -> Option<u64>,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A *hold* is a lease that keeps a timestamp readable.
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// A reason why a partition with a leader refuses requests.

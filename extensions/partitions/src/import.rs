@@ -10,9 +10,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::GroupId;
-use consensus_api::internal::RetrySafety;
-use node::internal::NodeInternals;
+use quorate_consensus_api::GroupId;
+use quorate_consensus_api::internal::RetrySafety;
+use quorate_node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use client::{ClientAccess, ClientListener};
-use consensus_api::{StateMachine, Time};
-use node::Node;
-pub use node::internal::Utc;
+use quorate_client::{ClientAccess, ClientListener};
+use quorate_consensus_api::{StateMachine, Time};
+use quorate_node::Node;
+pub use quorate_node::internal::Utc;
 use tokio::net::ToSocketAddrs;
 
 pub use crate::backup::format::{Header, Reader, Record, Writer};

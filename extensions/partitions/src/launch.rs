@@ -7,9 +7,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock};
 
-use consensus_api::StartError;
-use node::Host;
-use node::internal::HostInternals;
+use quorate_consensus_api::StartError;
+use quorate_node::Host;
+use quorate_node::internal::HostInternals;
 use tokio::runtime::Handle;
 
 use crate::config::PartitionsConfig;

@@ -85,7 +85,7 @@ mod statistics;
 mod tests;
 mod timer;
 
-consensus_api::mutation_module!();
+quorate_consensus_api::mutation_module!();
 
 pub use admin::PartitionsAdmin;
 pub use builder::PartitionsBuilder;

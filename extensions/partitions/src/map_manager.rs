@@ -13,11 +13,11 @@ use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 
-use consensus_api::internal::Lineage;
-use consensus_api::{GroupId, Index, NodeId, StartError, Time};
 use futures::future::{select, try_join3};
-use node::internal::{HostInternals, NodeInternals};
-use node::{Host, Node, ReadLevel};
+use quorate_consensus_api::internal::Lineage;
+use quorate_consensus_api::{GroupId, Index, NodeId, StartError, Time};
+use quorate_node::internal::{HostInternals, NodeInternals};
+use quorate_node::{Host, Node, ReadLevel};
 
 use crate::context::HostContext;
 use crate::error::Error;
@@ -284,7 +284,7 @@ impl MapManager {
             };
             match replica.propose_internal(change).await {
                 Ok((entry, outcome)) => break outcome.map(|()| entry)?,
-                Err(consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
+                Err(quorate_consensus_api::Error::Stopped { .. }) => return Err(Error::Stopped),
                 Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,
             }
         };

@@ -6,9 +6,9 @@
 
 use std::sync::{Arc, Weak};
 
-use consensus_api::ClusterId;
-use consensus_api::health::Findings;
-use node::{HealthCheckGuard, Node};
+use quorate_consensus_api::ClusterId;
+use quorate_consensus_api::health::Findings;
+use quorate_node::{HealthCheckGuard, Node};
 
 use crate::host_disk::HostDisk;
 use crate::map::machine::MapMachine;

@@ -2,7 +2,7 @@
 //!
 //! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
-use consensus_api::{LogTime, Queryable};
+use quorate_consensus_api::{LogTime, Queryable};
 
 use crate::impediment::Impediment;
 use crate::key::Key;
@@ -11,26 +11,26 @@ use crate::key::Key;
 /// that partition.
 ///
 /// An implementation must guarantee the following, in addition to the contract of
-/// [`StateMachine`](consensus_api::StateMachine):
+/// [`StateMachine`](quorate_consensus_api::StateMachine):
 /// 1. **Declared keys.** A command or a query touches only the keys that [`keys`](Self::keys) and
 ///    [`query_keys`](Self::query_keys) return. Both functions depend only on their argument, in
 ///    every version of the program.
 /// 2. **Lossless splits.** After [`split_off`](Self::split_off), each half responds for its keys as
 ///    the whole would have.
-/// 3. **All state is in snapshots.** [`applied`](consensus_api::StateMachine::applied) is `None`.
+/// 3. **All state is in snapshots.** [`applied`](quorate_consensus_api::StateMachine::applied) is `None`.
 ///    For a state in a database, implement [`DiskPartition`](crate::DiskPartition) instead.
 ///
 /// The state machine receives only commands and queries whose keys all belong to its partition at
 /// that position of the log.
 ///
 /// The state that `split_off` returns continues in another log. There,
-/// [`ApplyContext::index`](consensus_api::ApplyContext::index) restarts, and log time may be
+/// [`ApplyContext::index`](quorate_consensus_api::ApplyContext::index) restarts, and log time may be
 /// slightly behind. A state machine that needs monotonic numbers or times must store the highest
 /// value itself.
 ///
-/// A [timer](consensus_api::StateMachine::next_timer) fires in the partition that has the keys of
+/// A [timer](quorate_consensus_api::StateMachine::next_timer) fires in the partition that has the keys of
 /// its command, so `split_off` moves each timer with its keys.
-/// [`members_changed`](consensus_api::StateMachine::members_changed) is not called, because keys
+/// [`members_changed`](quorate_consensus_api::StateMachine::members_changed) is not called, because keys
 /// move between groups. [`view_for`](Queryable::view_for) is not called either: a query delays the
 /// commands of its partition.
 #[diagnostic::on_unimplemented(

@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use consensus_api::internal::lock;
-use consensus_api::{Failure, GroupId, NodeId, Time};
 use futures::future::{BoxFuture, OptionFuture};
-use node::internal::{AnyNode, GroupBuilderInternals, HostInternals, NodeInternals};
-use node::{Choice, GroupBuilder, Host};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Failure, GroupId, NodeId, Time};
+use quorate_node::internal::{AnyNode, GroupBuilderInternals, HostInternals, NodeInternals};
+use quorate_node::{Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;
 use crate::erased::ShardHandle;

@@ -5,9 +5,9 @@
 //!
 //! A *host* is a process that runs replicas of many consensus groups.
 
-use consensus_api::GroupId;
 use futures::future::join_all;
-use node::internal::NodeInternals;
+use quorate_consensus_api::GroupId;
+use quorate_node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

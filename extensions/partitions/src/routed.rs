@@ -4,9 +4,9 @@
 //! hash slot.
 
 use bytes::Bytes;
-use consensus_api::{Index, Payload, PayloadError, Raw, StateMachine};
-use node::ReadLevel;
-use node::internal::NodeInternals;
+use quorate_consensus_api::{Index, Payload, PayloadError, Raw, StateMachine};
+use quorate_node::ReadLevel;
+use quorate_node::internal::NodeInternals;
 
 use crate::erased::ShardHandle;
 use crate::error::Error;

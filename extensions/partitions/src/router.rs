@@ -11,11 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
-use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
-use consensus_api::{GroupId, NodeId, Payload, Time};
 use futures::future::{BoxFuture, join};
-use node::internal::INTERNAL_COMMAND;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
+use quorate_consensus_api::{GroupId, NodeId, Payload, Time};
+use quorate_node::internal::INTERNAL_COMMAND;
 
 use crate::context::HostContext;
 use crate::erased::RequestKind;

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
-use consensus_api::internal::RequestState;
-use consensus_api::{Frame, GroupId, NodeId, TransportEvent};
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use quorate_consensus_api::internal::RequestState;
+use quorate_consensus_api::{Frame, GroupId, NodeId, TransportEvent};
 
 use crate::context::HostContext;
 use crate::erased::RequestKind;
@@ -366,7 +366,7 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use ::tests::ClusterSetup;
+    use ::quorate_tests::ClusterSetup;
     use quorate::Raft;
 
     use super::*;

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use consensus_api::internal::{SlowTargets, lock};
-use consensus_api::{GroupId, NodeId, Time};
+use quorate_consensus_api::internal::{SlowTargets, lock};
+use quorate_consensus_api::{GroupId, NodeId, Time};
 
 use crate::error::Error;
 use crate::retry::failure_kind;

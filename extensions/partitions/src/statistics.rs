@@ -8,9 +8,9 @@ use std::mem;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::{GroupId, NodeId, Time};
-use node::{LeaderPlacement, NodeConfig};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{GroupId, NodeId, Time};
+use quorate_node::{LeaderPlacement, NodeConfig};
 use serde::{Deserialize, Serialize};
 
 /// Length of a window of request counts. A rate covers the previous window and the current window.

@@ -4,8 +4,8 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
-use consensus_api::{Clock, Time};
 use futures::future::{Either, select};
+use quorate_consensus_api::{Clock, Time};
 
 pub(crate) async fn sleep_until(clock: &dyn Clock, deadline: Time) {
     let mut timer = clock.timer();

@@ -1,8 +1,8 @@
 //! [`Engine`]: the choice of an engine at run time.
 
 use clap::{Arg, ValueEnum};
-use program::Explanation;
 use quorate::engine::{Engine as _, EngineName};
+use quorate_program::Explanation;
 
 /// A consensus engine. Each variant needs the Cargo feature of its name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]

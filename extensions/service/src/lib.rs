@@ -49,8 +49,8 @@ mod state;
 #[cfg(feature = "gateway")]
 pub use axum;
 pub use clap;
-pub use program::Explanation;
-pub use program::signals::Termination;
+pub use quorate_program::Explanation;
+pub use quorate_program::signals::Termination;
 
 #[cfg(feature = "program")]
 pub use crate::commands::ClientFlags;

@@ -1,8 +1,8 @@
 //! Parses a read level, for the flag `--level` and for the gateway's parameter `level`.
 
-use program::duration;
 use quorate::ReadLevel;
 use quorate::machine::Index;
+use quorate_program::duration;
 
 const LEVELS: &str =
     "write linearizable, lease, or a level with its value, such as stale:5s or at-least:17";

@@ -4,11 +4,11 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use program::Explanation;
 use quorate::StateMachine;
 use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
 use quorate::offline::{Replay, ReplayBuilder};
 use quorate::storage::StoppedLog;
+use quorate_program::Explanation;
 
 /// The subdirectories of a data directory with a state on disk.
 const LOG: &str = "log";

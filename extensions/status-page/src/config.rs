@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{NodeId, OptionError, options};
+use quorate_consensus_api::{NodeId, OptionError, options};
 
 use crate::page_tls::PageTls;
 use crate::password::PagePassword;
@@ -14,9 +14,9 @@ options! {
     /// Options of a status page.
     ///
     /// ```no_run
-    /// # use consensus_api::StateMachine;
+    /// # use quorate_consensus_api::StateMachine;
     /// # use quorate_status_page::StatusPageConfig;
-    /// # async fn open<S: StateMachine>(node: node::Node<S>) -> std::io::Result<()> {
+    /// # async fn open<S: StateMachine>(node: quorate_node::Node<S>) -> std::io::Result<()> {
     /// let config = StatusPageConfig::default().hosts(vec!["orders-1.example.com".to_owned()]);
     /// let page = config.open("0.0.0.0:8080", node).await?;
     /// # Ok(()) }

@@ -1,6 +1,6 @@
 //! [`Latency`]: a histogram of the node, as `/status.json` has it.
 
-use node::internal::{MetricFamily, MetricValue};
+use quorate_node::internal::{MetricFamily, MetricValue};
 use serde::Serialize;
 
 /// The name of each histogram in the report, and its metric.

@@ -2,9 +2,9 @@
 //! problems with their remedies.
 //!
 //! ```no_run
-//! # use consensus_api::StateMachine;
+//! # use quorate_consensus_api::StateMachine;
 //! # use quorate_status_page::StatusPage;
-//! # async fn open<S: StateMachine>(node: node::Node<S>) -> std::io::Result<()> {
+//! # async fn open<S: StateMachine>(node: quorate_node::Node<S>) -> std::io::Result<()> {
 //! let page = StatusPage::open("127.0.0.1:8080", node.clone()).await?; // until it is dropped
 //! println!("http://{}", page.local_addr());
 //! # Ok(()) }

@@ -1,7 +1,7 @@
 //! [`Member`]: the state of each cluster member, as seen by the reporting node.
 
-use consensus_api::{ConnectionState, NodeId, Role};
-use node::{Health, Status};
+use quorate_consensus_api::{ConnectionState, NodeId, Role};
+use quorate_node::{Health, Status};
 use serde::Serialize;
 
 /// The state of a member, as seen by the reporting node. The fields are stable, and documented in

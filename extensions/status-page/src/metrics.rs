@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{ConnectionState, NodeId, Role};
-use node::internal::{Exposition, MetricFamily, MetricValue};
-use node::{Health, Status};
+use quorate_consensus_api::{ConnectionState, NodeId, Role};
+use quorate_node::internal::{Exposition, MetricFamily, MetricValue};
+use quorate_node::{Health, Status};
 
 use crate::config::{MetricsText, StatusPageConfig};
 use crate::source::Gauge;

@@ -5,7 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use credentials::RefusalLog;
+use quorate_net::RefusalLog;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 

@@ -5,9 +5,9 @@
 //! A *host* is a process that runs replicas of many *groups*, each with its own log. Each partition
 //! is a group, and so is the *map*, which records each partition's keys and hosts.
 
-use consensus_api::NodeId;
-use consensus_api::health::ProblemKind;
-use node::Health;
+use quorate_consensus_api::NodeId;
+use quorate_consensus_api::health::ProblemKind;
+use quorate_node::Health;
 
 /// The beginning of every command.
 const PROGRAM: &str = "quorate partitions";
@@ -16,7 +16,7 @@ const PROGRAM: &str = "quorate partitions";
 pub(crate) type Advice = (String, Vec<(&'static str, String)>);
 
 /// Returns the advice for a problem of `health`.
-pub(crate) fn advice(problem: &node::Problem, health: &Health) -> Advice {
+pub(crate) fn advice(problem: &quorate_node::Problem, health: &Health) -> Advice {
     let with_remedy = |remedy: &str| format!("{} {remedy}", cause_of(problem, health));
     let add = |when, host: NodeId| vec![(when, format!("{PROGRAM} add-host {host} HOST:PORT"))];
     match (problem.kind, problem.node) {
@@ -101,7 +101,7 @@ fn lacks_majority(health: &Health) -> bool {
 }
 
 /// Returns the cause of `problem`. A cause that includes the remedy for a single group is replaced.
-fn cause_of(problem: &node::Problem, health: &Health) -> String {
+fn cause_of(problem: &quorate_node::Problem, health: &Health) -> String {
     let Some(host) = problem.node.filter(|_| problem.remedy.is_empty()) else {
         return problem.cause.clone();
     };

@@ -9,8 +9,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use consensus_api::NodeId;
-use node::Status;
+use quorate_consensus_api::NodeId;
+use quorate_node::Status;
 use quorate_partitions::internal::map_replica;
 use quorate_partitions::{
     GroupHealth, GroupReport, HostReport, HostState, Partition, PartitionReport, Partitions,
@@ -143,11 +143,11 @@ impl PartitionTable {
             .planner
             .iter()
             .flat_map(|it| it.last_error.iter().chain(&it.waits).chain(&it.actions));
-        let sentences = |it: consensus_api::health::Condition| {
+        let sentences = |it: quorate_consensus_api::health::Condition| {
             format!(
                 "{} {}",
-                node::internal::sentence(&it.cause),
-                node::internal::sentence(&it.remedy)
+                quorate_node::internal::sentence(&it.cause),
+                quorate_node::internal::sentence(&it.remedy)
             )
         };
         Self {

@@ -7,11 +7,11 @@ use std::{fmt, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use consensus_api::internal::lock;
-use credentials::LogThrottle;
-use credentials::internal::{PasswordFile, PasswordFormat, PasswordList};
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
+use quorate_consensus_api::internal::lock;
+use quorate_net::LogThrottle;
+use quorate_net::internal::{PasswordFile, PasswordFormat, PasswordList};
 
 /// The password of a status page.
 ///

@@ -5,11 +5,11 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use consensus_api::health::ProblemKind;
-pub use consensus_api::health::Severity;
-use consensus_api::{Index, LogTime, NodeId};
-use node::internal::sentence;
-use node::{Health, Status};
+use quorate_consensus_api::health::ProblemKind;
+pub use quorate_consensus_api::health::Severity;
+use quorate_consensus_api::{Index, LogTime, NodeId};
+use quorate_node::internal::sentence;
+use quorate_node::{Health, Status};
 use serde::Serialize;
 
 use crate::partition_remedies::{self, Advice};
@@ -70,9 +70,9 @@ impl Problem {
     fn with_advice(
         health: &Health,
         readiness: &Result<Duration, String>,
-        advice: impl Fn(&node::Problem) -> Advice,
+        advice: impl Fn(&quorate_node::Problem) -> Advice,
     ) -> Vec<Self> {
-        let convert = |problem: &node::Problem| {
+        let convert = |problem: &quorate_node::Problem| {
             let (text, commands) = advice(problem);
             Self {
                 kind: problem.kind,
@@ -87,7 +87,7 @@ impl Problem {
             }
         };
         let is_of_observer =
-            |it: &&node::Problem| it.node.is_none_or(|node| node == health.observer);
+            |it: &&quorate_node::Problem| it.node.is_none_or(|node| node == health.observer);
         let is_explained = health
             .problems
             .iter()
@@ -136,7 +136,7 @@ pub(crate) fn health_in(status: &Status) -> Health {
 /// Returns the commands that fix a problem of a single group, each with the condition under which
 /// it applies.
 fn commands(
-    problem: &node::Problem,
+    problem: &quorate_node::Problem,
     health: &Health,
     admin_command: Option<&str>,
 ) -> Vec<(&'static str, String)> {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use consensus_api::ClusterId;
-use node::{Health, PlacementStatus, Status};
+use quorate_consensus_api::ClusterId;
+use quorate_node::{Health, PlacementStatus, Status};
 use serde::Serialize;
 
 use crate::config::StatusPageConfig;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode, Version};
-use node::Health;
+use quorate_node::Health;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 

@@ -5,10 +5,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::StateMachine;
-use consensus_api::health::ProblemKind;
-use node::internal::{MetricFamily, NodeInternals};
-use node::{Health, Node, PlacementStatus, Status};
+use quorate_consensus_api::StateMachine;
+use quorate_consensus_api::health::ProblemKind;
+use quorate_node::internal::{MetricFamily, NodeInternals};
+use quorate_node::{Health, Node, PlacementStatus, Status};
 
 use crate::latency::Latency;
 

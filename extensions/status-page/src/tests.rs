@@ -9,12 +9,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
     PeerProgress, PeerRefusal, PeerRefusalKind, Role,
 };
-use node::Status;
-use node::internal::{Buckets, Histogram};
+use quorate_node::Status;
+use quorate_node::internal::{Buckets, Histogram};
 use tokio::runtime::Runtime;
 
 use crate::latency::Latency;

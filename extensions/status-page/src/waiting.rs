@@ -9,7 +9,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode};
-use node::internal::Exposition;
+use quorate_node::internal::Exposition;
 use tokio::net::ToSocketAddrs;
 
 use crate::config::{MetricsText, StatusPageConfig};
@@ -33,7 +33,7 @@ impl StatusPageConfig {
     ///
     /// ```no_run
     /// # use quorate_status_page::StatusPageConfig;
-    /// # async fn open<S: consensus_api::StateMachine>(start_node: impl Future<Output = node::Node<S>>) -> std::io::Result<()> {
+    /// # async fn open<S: quorate_consensus_api::StateMachine>(start_node: impl Future<Output = quorate_node::Node<S>>) -> std::io::Result<()> {
     /// let config = StatusPageConfig::default();
     /// let waiting = config.clone().open_waiting("0.0.0.0:8080", "orders", || "the log is being read".to_owned()).await?;
     /// let node = start_node.await;

@@ -13,18 +13,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Parser;
-use client::{ClientAccess, ClientListener, Permission};
-use consensus_api::Prng;
 use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use imbl::OrdMap;
 use quorate::host::SharedFileLog;
 use quorate::{ApplyContext, Host, Queryable, Raft, StateMachine, snapshot_with_serde};
+use quorate_client::{ClientAccess, ClientListener, Permission};
+use quorate_consensus_api::Prng;
 use quorate_load::{Table as Figures, closed_loop, rounds};
 use quorate_partitions::{Partition, Partitions, RemotePartitions};
+use quorate_tests::TcpNetwork;
 use quorate_transactions::{Table, TableConfig, Tablet, Transaction};
 use serde::{Deserialize, Serialize};
-use tests::TcpNetwork;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{OptionError, options};
+use quorate_consensus_api::{OptionError, options};
 
 use crate::protocol::Limits;
 use crate::time::millis;
@@ -46,7 +46,7 @@ options! {
         lock_timeout: Duration = [2 s] in [1 ms ..= 24 h],
         /// Enables the clock-bound wait (commit wait): commits and reads return only once their
         /// timestamp is certainly in the past, which orders them in real time. Every host needs
-        /// this option, and a clock with a [bound](consensus_api::Clock::wall_bound).
+        /// this option, and a clock with a [bound](quorate_consensus_api::Clock::wall_bound).
         clock_bound_wait: bool = [false] in [any],
         /// Maximum lead of a timestamp over a partition's log time. Does not apply to timestamps
         /// that another partition has accepted.

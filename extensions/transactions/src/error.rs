@@ -5,8 +5,8 @@
 
 use std::fmt;
 
-use consensus_api::NodeId;
-use consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::NodeId;
+use quorate_consensus_api::internal::{Explain, Explanation};
 use thiserror::Error;
 
 use crate::name::TransactionName;

@@ -75,7 +75,7 @@ mod transaction;
 mod turn_protocol;
 mod view;
 
-consensus_api::mutation_module!();
+quorate_consensus_api::mutation_module!();
 
 pub use access_set::TRANSACTION_KEYS_MAX;
 pub use bulk_load::BulkLoad;

@@ -6,7 +6,7 @@
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
+use quorate_consensus_api::internal::lock;
 use quorate_partitions::{Key, KeyRange, Span, stable_hash};
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;
@@ -201,7 +201,7 @@ impl Cursor {
 
 #[cfg(test)]
 mod tests {
-    use testkit::Random;
+    use quorate_testkit::Random;
 
     use super::*;
 

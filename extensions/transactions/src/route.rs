@@ -8,9 +8,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, NodeId, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorate_consensus_api::{GroupId, NodeId, Time};
 use quorate_partitions::internal::RequestsUntil;
 use quorate_partitions::{Error, KeyRange, Map, MapEntry, Partitions, PartitionsAdmin, Span};
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::Payload;
+use quorate_consensus_api::Payload;
 use quorate_partitions::{Key, KeyRange};
 
 use crate::coordinator::Coordinator;

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Clock, GroupId, Payload, StartError, Time};
+use quorate_consensus_api::{Clock, GroupId, Payload, StartError, Time};
 use quorate_partitions::{KeyRange, Partitions, Span};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;

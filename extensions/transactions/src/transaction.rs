@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Payload, Time};
+use quorate_consensus_api::{Payload, Time};
 use quorate_partitions::{Key, KeyRange};
 use smallvec::SmallVec;
 
@@ -83,7 +83,7 @@ impl Transaction {
     /// keys are read concurrently, so the call takes one round trip instead of one for each key.
     ///
     /// A key may occur several times. For values of different types, read
-    /// [`Raw`](consensus_api::Raw) values first: a later `get` of a key that the run has read sends
+    /// [`Raw`](quorate_consensus_api::Raw) values first: a later `get` of a key that the run has read sends
     /// no request.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::Payload;
+use quorate_consensus_api::Payload;
 
 use crate::error::Error;
 use crate::protocol::Version;

@@ -27,7 +27,7 @@
 //!
 //! * **Exactly once.** A command keeps its sequence number through all attempts. The command gets a
 //!   new number only if no earlier attempt can have been applied. If that is unknown, the command
-//!   fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown), and is never applied
+//!   fails with [`OutcomeUnknown`](quorate_consensus_api::Error::OutcomeUnknown), and is never applied
 //!   twice.
 //! * **A restarted process is a new client.** The replicas do not recognise commands of the earlier
 //!   process. A command that is retried across restarts needs its own idempotency key.
@@ -64,13 +64,13 @@ pub use client::extension::ExtensionClient;
 pub use client::remote::Remote;
 #[cfg(feature = "tls")]
 pub use client::tls::ClientTls;
-pub use credentials::{ByteStream, Dialer, Incoming, IncomingSender, Secret};
 pub use protocol::digest::ReplicaDigest;
 pub use protocol::extension::ExtensionRequest;
 pub use protocol::groups::GroupStatus;
 pub use protocol::keepalive::enable_keepalive;
 pub use protocol::message::{Reply, Request};
 pub use protocol::permission::Permission;
+pub use quorate_net::{ByteStream, Dialer, Incoming, IncomingSender, Secret};
 pub use server::access::ClientAccess;
 pub use server::config::ClientListenerConfig;
 pub use server::extension::Extension;

@@ -3,9 +3,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use consensus_api::{Error, Payload, Queryable};
-use node::internal::{NodeInternals, OTHER_TYPES};
-use node::{Node, ReadLevel};
+use quorate_consensus_api::{Error, Payload, Queryable};
+use quorate_node::internal::{NodeInternals, OTHER_TYPES};
+use quorate_node::{Node, ReadLevel};
 
 use crate::panics::log_panic;
 use crate::protocol::message::encode;

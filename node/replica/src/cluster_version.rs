@@ -8,8 +8,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::internal::program_name;
-use consensus_api::{Error, Incompatibility, NodeId, wire};
+use quorate_consensus_api::internal::program_name;
+use quorate_consensus_api::{Error, Incompatibility, NodeId, wire};
 
 /// The highest level of quorate's own replicated behaviour in this build. A change of that
 /// behaviour must raise the level, and must depend on the agreed version
@@ -29,7 +29,7 @@ pub struct ClusterVersion {
     /// cluster reaches the level of its members within moments of its bootstrap.
     pub core: u32,
     /// The version of the state machine: see
-    /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version).
+    /// [`StateMachine::machine_version`](quorate_consensus_api::StateMachine::machine_version).
     pub machine: u32,
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, options, record};
+use quorate_consensus_api::{
+    FlowLimits, OptionError, SessionOp, StartError, Timing, options, record,
+};
 
 /// Bytes of a frame that are reserved for the message header and the entry header.
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;
@@ -91,14 +93,14 @@ options! {
         election_timeout_max: Duration = [2 s] in [2 ms ..= 1_000_000 days],
         /// Timeout of a request, including the wait for a leader. It must be at least
         /// `election_timeout_max`. A proposal that times out in flight fails with
-        /// [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). Any other request fails with
-        /// [`NoLeader`](consensus_api::Error::NoLeader), with
-        /// [`IndexNotReached`](consensus_api::Error::IndexNotReached) if it waited for an index, or
-        /// with [`Lagging`](consensus_api::Error::Lagging) if it waited for the state machine.
+        /// [`OutcomeUnknown`](quorate_consensus_api::Error::OutcomeUnknown). Any other request fails with
+        /// [`NoLeader`](quorate_consensus_api::Error::NoLeader), with
+        /// [`IndexNotReached`](quorate_consensus_api::Error::IndexNotReached) if it waited for an index, or
+        /// with [`Lagging`](quorate_consensus_api::Error::Lagging) if it waited for the state machine.
         #[doc(alias = "timeout")]
         request_timeout: Duration = [5 s] in [2 ms ..= 1_000_000 days],
         /// Timeout of a membership change, including the catch-up of new members. A change that
-        /// times out fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown). It also
+        /// times out fails with [`OutcomeUnknown`](quorate_consensus_api::Error::OutcomeUnknown). It also
         /// does if the node has no leader for `request_timeout`. Choose a value above the engine's
         /// own limit.
         #[doc(alias = "timeout")]
@@ -140,10 +142,10 @@ options! {
         /// value, a leader whose disk is slower than its followers' disks keeps responding: a
         /// quorum has the entries, and sends them again after a restart. A snapshot never runs
         /// ahead of the local log. Neither does a state machine that persists its own state
-        /// ([`StateMachine::applied`](consensus_api::StateMachine::applied)).
+        /// ([`StateMachine::applied`](quorate_consensus_api::StateMachine::applied)).
         apply_ahead_bytes_max: usize = [16 MiB] in [0 ..],
         /// The place where the state machine runs. If this is not set, a state machine that [may
-        /// block](consensus_api::StateMachine::may_block) or persists its own state runs on a
+        /// block](quorate_consensus_api::StateMachine::may_block) or persists its own state runs on a
         /// thread. Any other state machine runs on the node's task from its first command. It moves
         /// to a thread permanently if a batch takes longer than half a heartbeat.
         apply_on: Option<ApplyOn> = [None] in [any],
@@ -178,14 +180,14 @@ options! {
         /// The node that sends snapshots while this node is the leader.
         snapshot_source: SnapshotSource = [SnapshotSource::Leader] in [any],
         /// Number of entries between consistency checks, in which the replicas compare digests of
-        /// their states ([`StateMachine::digest`](consensus_api::StateMachine::digest)). A replica
+        /// their states ([`StateMachine::digest`](quorate_consensus_api::StateMachine::digest)). A replica
         /// that differs from a majority stops, and reports the entry. Zero disables the checks. Use
         /// the same value on all nodes, because only digests at the same index are compared.
         #[doc(alias("checksum", "consistency check"))]
         compare_every_entries: u64 = [0] in [0 ..],
         /// The labels of this member, such as a client address or a zone: at most 16, with 1 KiB of
         /// keys and values in total. The member records them in the log. See
-        /// [`StateMachine::members_changed`](consensus_api::StateMachine::members_changed).
+        /// [`StateMachine::members_changed`](quorate_consensus_api::StateMachine::members_changed).
         labels: BTreeMap<String, String> = [BTreeMap::new()] in [any],
         /// The zone that should have the leader. A voter whose label `zone` equals its own
         /// `preferred_zone` ranks above all other voters, whatever their `leader_priority`. Use the

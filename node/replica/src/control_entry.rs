@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Map, Text, WithLength};
-use consensus_api::{Index, LogTime, Membership, Wire, wire};
+use quorate_consensus_api::internal::{Map, Text, WithLength};
+use quorate_consensus_api::{Index, LogTime, Membership, Wire, wire};
 
 use crate::format::reserved_sessions::InternalRequest;
 

@@ -1,7 +1,7 @@
 //! Fixtures for the unit tests of several modules.
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, EngineName, Entry, EntryKind, Identity, Incarnation, Index, LogTime, Membership,
     NodeId, ProposalId, StoreId,
 };

@@ -11,8 +11,8 @@ pub(crate) mod initial_state;
 
 use std::sync::{Arc, OnceLock};
 
-use consensus_api::internal::{Lineage, Optional};
-use consensus_api::{ClusterId, Identity, Index, Membership, wire};
+use quorate_consensus_api::internal::{Lineage, Optional};
+use quorate_consensus_api::{ClusterId, Identity, Index, Membership, wire};
 use sha2::{Digest, Sha256};
 
 use crate::origin::initial_state::{InitialState, NO_DIGEST};

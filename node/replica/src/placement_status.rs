@@ -6,7 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::{Generation, NodeId};
+use quorate_consensus_api::{Generation, NodeId};
 
 /// The state of leader placement, as `Node::leader_placement` returns it. `Display` gives one or
 /// two sentences for an operator.

@@ -5,7 +5,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use consensus_api::{Error, SessionId};
+use quorate_consensus_api::{Error, SessionId};
 
 /// The response to an applied command.
 #[derive(Clone, PartialEq, Eq, Debug)]

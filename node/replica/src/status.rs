@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use consensus_api::{
+use quorate_consensus_api::{
     ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
     PeerProgress, PeerRefusalKind, Role, StopCause, StoreId,
 };
@@ -119,7 +119,7 @@ impl Status {
     }
 
     /// Explains why this node has no leader, with the remedy. Call it after an
-    /// [`Error::NoLeader`](consensus_api::Error::NoLeader). Returns `None` if the node has a leader
+    /// [`Error::NoLeader`](quorate_consensus_api::Error::NoLeader). Returns `None` if the node has a leader
     /// or, with a leaderless engine, if it reaches a majority.
     pub fn why_no_leader(&self) -> Option<String> {
         let has_no_leader = self.leader.is_none() || self.is_leaderless();

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use consensus_api::internal::{Cancellation, Explain};
-use consensus_api::{ClusterId, Index};
-use replica::internal::SnapshotHeader;
+use quorate_consensus_api::internal::{Cancellation, Explain};
+use quorate_consensus_api::{ClusterId, Index};
+use quorate_replica::internal::SnapshotHeader;
 
 use crate::archive::layout::{Layout, cannot};
 use crate::backup::BackupInfo;

@@ -1,6 +1,6 @@
 //! [`Chain`]: reads the consecutive entries of an archive, file by file.
 
-use consensus_api::{Entry, Index};
+use quorate_consensus_api::{Entry, Index};
 
 use crate::archive::entry_file::EntryFile;
 use crate::archive::layout::{Layout, Span, Spans};

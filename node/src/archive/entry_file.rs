@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::Read;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use consensus_api::internal::Padded;
-use consensus_api::{ClusterId, Entry, GroupId, Index, Wire, record, wire};
+use quorate_consensus_api::internal::Padded;
+use quorate_consensus_api::{ClusterId, Entry, GroupId, Index, Wire, record, wire};
 
 use crate::archive::layout::{DIRECTORY_ENTRIES, Layout, Span, cannot};
 use crate::handle::archive::ArchiveTail;

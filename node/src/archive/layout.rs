@@ -13,7 +13,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{ClusterId, Index, LogTime, wire};
+use quorate_consensus_api::{ClusterId, Index, LogTime, wire};
 
 /// The name of the archiver's lock file.
 pub(super) const LOCK: &str = "ARCHIVER";

@@ -22,8 +22,8 @@ pub(crate) mod writer;
 
 use std::path::{Path, PathBuf};
 
-use consensus_api::internal::{Cancellation, program_name};
-use consensus_api::{ClusterId, Entry, Index};
+use quorate_consensus_api::internal::{Cancellation, program_name};
+use quorate_consensus_api::{ClusterId, Entry, Index};
 
 pub use self::survey::{ArchiveRange, ArchiveSurvey};
 use crate::archive::chain::Chain;

@@ -4,8 +4,8 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::internal::Cancellation;
-use consensus_api::{ChangePosition, Index, LogTime};
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::{ChangePosition, Index, LogTime};
 
 use crate::archive::base_file;
 use crate::archive::chain::read_linked;

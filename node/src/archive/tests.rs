@@ -3,13 +3,13 @@
 use std::fs;
 
 use bytes::{BufMut, Bytes};
-use consensus_api::internal::PayloadSchema;
-use consensus_api::{
+use futures::FutureExt;
+use quorate_consensus_api::internal::PayloadSchema;
+use quorate_consensus_api::{
     ChangePosition, ClusterName, EntryKind, Generation, GroupId, LogTime, Membership, NodeId, Prng,
     ProposalId,
 };
-use futures::FutureExt;
-use replica::ClusterVersion;
+use quorate_replica::ClusterVersion;
 use tempfile::TempDir;
 
 use super::entry_file::EntryFile;
@@ -179,7 +179,7 @@ fn entry_file_has_documented_bytes() {
     expected.put_u8(1);
     expected.put_u32_le(entry(4).checksum);
     for index in [5, 6] {
-        consensus_api::record::encode(&entry(index), &mut expected);
+        quorate_consensus_api::record::encode(&entry(index), &mut expected);
     }
     expected.put_u32_le(crc32c::crc32c(&expected));
     let file = file(CLUSTER, tail(4, true), 6);

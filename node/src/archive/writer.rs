@@ -10,10 +10,10 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use consensus_api::internal::Cancellation;
-use consensus_api::{ClusterId, Index, LogTime};
-use durable::Access;
-use durable::internal::{Claim, LockedFile, Purpose, SYNC_BYTES};
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::{ClusterId, Index, LogTime};
+use quorate_durable::Access;
+use quorate_durable::internal::{Claim, LockedFile, Purpose, SYNC_BYTES};
 
 use crate::archive::base_file;
 use crate::archive::entry_file::EntryFile;
@@ -53,7 +53,8 @@ impl ArchiveWriter {
     /// Creates the directory `root` if it is missing, locks it, and removes the staged files.
     pub fn open(root: &Path) -> Result<Self, String> {
         let root = std::path::absolute(root).map_err(cannot("find", root))?;
-        durable::create_directory(&root, Access::OwnerOnly).map_err(|error| error.to_string())?;
+        quorate_durable::create_directory(&root, Access::OwnerOnly)
+            .map_err(|error| error.to_string())?;
         let path = root.join(LOCK);
         let lock = open_private(&path).map_err(cannot("open", &path))?;
         let lock = LockedFile::exclusive(lock).map_err(|error| match error {
@@ -132,8 +133,10 @@ impl ArchiveWriter {
         let directory = layout.directory(span.first);
         let temporary = directory.join(NEXT_ENTRIES);
         let path = layout.entries(span);
-        durable::create_directory(&directory, Access::OwnerOnly)
-            .and_then(|()| durable::replace_file(&path, &temporary, &content, Access::OwnerOnly))
+        quorate_durable::create_directory(&directory, Access::OwnerOnly)
+            .and_then(|()| {
+                quorate_durable::replace_file(&path, &temporary, &content, Access::OwnerOnly)
+            })
             .map_err(|error| error.to_string())?;
         Ok(weight)
     }
@@ -144,7 +147,7 @@ impl ArchiveWriter {
         let claim = Claim::new(&self.root, state_bytes, Purpose::Copy);
         let claim = claim.map_err(|error| error.to_string())?;
         let staging = self.root.join(STAGING);
-        durable::create_directory(&staging, Access::OwnerOnly)
+        quorate_durable::create_directory(&staging, Access::OwnerOnly)
             .map_err(|error| error.to_string())?;
         let path = staging.join(STAGED_BASE);
         let file = open_private(&path).and_then(|file| file.set_len(0).map(|()| file));
@@ -162,11 +165,13 @@ impl ArchiveWriter {
         let staged = self.layout(cluster, true);
         let base = staged.root.join(STAGED_BASE);
         base_file::identify(&base, index, cluster)?;
-        durable::rename(&base, &layout.base(index)).map_err(|error| error.to_string())?;
+        quorate_durable::rename(&base, &layout.base(index)).map_err(|error| error.to_string())?;
         let mut spans = staged.spans(index)?;
         while let Some(span) = spans.next()? {
-            durable::create_directory(&layout.directory(span.first), Access::OwnerOnly)
-                .and_then(|()| durable::rename(&staged.entries(&span), &layout.entries(&span)))
+            quorate_durable::create_directory(&layout.directory(span.first), Access::OwnerOnly)
+                .and_then(|()| {
+                    quorate_durable::rename(&staged.entries(&span), &layout.entries(&span))
+                })
                 .map_err(|error| error.to_string())?;
         }
         self.discard_staged()
@@ -196,7 +201,7 @@ impl ArchiveWriter {
         for index in &bases[..oldest] {
             remove(&layout.base(*index))?;
         }
-        durable::sync_directory(&self.root).map_err(|error| error.to_string())?;
+        quorate_durable::sync_directory(&self.root).map_err(|error| error.to_string())?;
         let upto = bases[oldest];
         for start in layout.directories()? {
             if start > upto || cancellation.is_cancelled() {
@@ -276,7 +281,7 @@ impl StagedBase {
     /// Makes the written bytes durable.
     pub fn sync(&mut self) -> Result<(), String> {
         self.unsynced_bytes = 0;
-        durable::sync_all(&self.file).map_err(cannot("sync", &self.path))
+        quorate_durable::sync_all(&self.file).map_err(cannot("sync", &self.path))
     }
 }
 
@@ -296,7 +301,7 @@ fn read_or_draw_id(mut lock: &File) -> io::Result<u64> {
         getrandom::fill(&mut id).map_err(|error| io::Error::other(error.to_string()))?;
         lock.rewind()?;
         lock.write_all(&id)?;
-        durable::sync_all(lock)?;
+        quorate_durable::sync_all(lock)?;
     }
     Ok(u64::from_le_bytes(id))
 }

@@ -16,9 +16,9 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::internal::PayloadSchema;
-use consensus_api::{ClusterName, Index, LogTime, Membership, Wire};
-use replica::ClusterVersion;
+use quorate_consensus_api::internal::PayloadSchema;
+use quorate_consensus_api::{ClusterName, Index, LogTime, Membership, Wire};
+use quorate_replica::ClusterVersion;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::backup::signature::ServiceSignature;

@@ -16,10 +16,12 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use consensus_api::internal::{Explain, Explanation};
-use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, StartError, StorageError};
 use jiff::Timestamp;
-use replica::ClusterVersion;
+use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::{
+    ClusterName, Index, LogTime, Membership, NodeId, StartError, StorageError,
+};
+use quorate_replica::ClusterVersion;
 use thiserror::Error;
 use tokio::io::AsyncRead;
 

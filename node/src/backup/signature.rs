@@ -2,8 +2,8 @@
 
 use std::any::type_name;
 
-use consensus_api::internal::{PayloadSchema, Reads};
-use consensus_api::{Payload, StateMachine};
+use quorate_consensus_api::internal::{PayloadSchema, Reads};
+use quorate_consensus_api::{Payload, StateMachine};
 
 use crate::backup::BackupError;
 

@@ -22,9 +22,9 @@ use std::path::{Component, Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
 use bytes::{Buf, BufMut, Bytes};
-pub(super) use consensus_api::internal::database::CHECKPOINT_MAGIC;
-use consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
-use durable::internal::{Claim, Purpose, SYNC_BYTES};
+pub(super) use quorate_consensus_api::internal::database::CHECKPOINT_MAGIC;
+use quorate_consensus_api::{SNAPSHOT_CHUNK_BYTES_MAX, Snapshot};
+use quorate_durable::internal::{Claim, Purpose, SYNC_BYTES};
 
 use crate::disk::directory::{OwnedDirectory, io_error, names_in};
 
@@ -260,7 +260,7 @@ impl Unpacker {
             return Err(invalid("it is cut short"));
         }
         for directory in &self.directories {
-            durable::sync_directory(directory)?;
+            quorate_durable::sync_directory(directory)?;
         }
         Ok(self.directory)
     }
@@ -316,7 +316,8 @@ impl Unpacker {
             if is_sync_due {
                 wait_for_sync(self.sync.take())?;
                 let file = file.try_clone()?;
-                self.sync = Some(thread::Builder::new().spawn(move || durable::sync_data(&file))?);
+                self.sync =
+                    Some(thread::Builder::new().spawn(move || quorate_durable::sync_data(&file))?);
             }
             Ok(bytes.len())
         };
@@ -353,7 +354,7 @@ impl Unpacker {
                     )));
                 }
                 Some(partial) => wait_for_sync(self.sync.take())
-                    .and_then(|()| durable::sync_all(&partial.file))
+                    .and_then(|()| quorate_durable::sync_all(&partial.file))
                     .map_err(io_error("sync", &path))?,
             }
             self.items.pop_front();

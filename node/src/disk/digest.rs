@@ -3,8 +3,8 @@
 use std::fmt;
 use std::io::Write;
 
-use consensus_api::internal::Cancellation;
-use replica::internal::Digesting;
+use quorate_consensus_api::internal::Cancellation;
+use quorate_replica::internal::Digesting;
 
 use crate::disk::DiskError;
 

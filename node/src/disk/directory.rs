@@ -21,9 +21,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use consensus_api::Index;
-use durable::Access;
-use durable::internal::LockedFile;
+use quorate_consensus_api::Index;
+use quorate_durable::Access;
+use quorate_durable::internal::LockedFile;
 
 const LOCK: &str = "LOCK";
 pub(super) const DATABASE: &str = "db-";
@@ -47,7 +47,7 @@ pub(super) fn io_error<'a>(
 /// Creates and locks `root`, and removes the leftovers of a crash. Returns the lock, and the number
 /// of the database, if there is one.
 pub(super) fn open(root: &Path) -> io::Result<(LockedFile, Option<u64>)> {
-    durable::create_directory(root, Access::OwnerOnly)?;
+    quorate_durable::create_directory(root, Access::OwnerOnly)?;
     let names = names_in(root)?;
     let newest = names
         .iter()
@@ -77,7 +77,7 @@ pub(super) fn open(root: &Path) -> io::Result<(LockedFile, Option<u64>)> {
         TryLockError::Error(error) => io_error("lock", root)(error),
     })?;
     // The newest database must be durable before an older database is removed.
-    durable::sync_directory(root)?;
+    quorate_durable::sync_directory(root)?;
     // List again, because another process may have changed the directory before it was locked.
     let names = names_in(root)?;
     let newest = names
@@ -111,7 +111,7 @@ pub(super) fn set_aside(root: &Path, number: u64) -> io::Result<PathBuf> {
         .max()
         .unwrap_or(0);
     let path = root.join(format!("{SET_ASIDE}{}", highest.saturating_add(1)));
-    durable::rename(&database(root, number), &path)?;
+    quorate_durable::rename(&database(root, number), &path)?;
     Ok(path)
 }
 

@@ -19,8 +19,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use consensus_api::internal::{Cancellation, lock};
-use durable::internal::{Space, check_reserve, unshared_bytes};
+use quorate_consensus_api::internal::{Cancellation, lock};
+use quorate_durable::internal::{Space, check_reserve, unshared_bytes};
 
 /// Interval at which the free space is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);

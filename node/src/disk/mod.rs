@@ -21,9 +21,9 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 
-use consensus_api::internal::Cancellation;
-use consensus_api::internal::database::Transaction;
-use consensus_api::{ApplyContext, Failure, LogTime, Member, Payload};
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::internal::database::Transaction;
+use quorate_consensus_api::{ApplyContext, Failure, LogTime, Member, Payload};
 
 pub use self::digest::{DigestView, RowDigest};
 pub use self::on_disk::{DiskSnapshot, OnDisk};
@@ -117,7 +117,7 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     }
 
     /// Returns the earliest timer of the state. See
-    /// [`StateMachine::next_timer`](consensus_api::StateMachine::next_timer).
+    /// [`StateMachine::next_timer`](quorate_consensus_api::StateMachine::next_timer).
     ///
     /// # Errors
     /// An error of the database. The node stops.
@@ -126,35 +126,35 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     }
 
     /// Returns the command that passes the cluster's members to the state. See
-    /// [`StateMachine::members_changed`](consensus_api::StateMachine::members_changed).
+    /// [`StateMachine::members_changed`](quorate_consensus_api::StateMachine::members_changed).
     fn members_changed(members: &[Member]) -> Option<Self::Command> {
         let _ = members;
         None
     }
 
     /// Returns whether only the service itself may send `command`. See
-    /// [`StateMachine::is_internal_command`](consensus_api::StateMachine::is_internal_command).
+    /// [`StateMachine::is_internal_command`](quorate_consensus_api::StateMachine::is_internal_command).
     fn is_internal_command(command: &Self::Command) -> bool {
         let _ = command;
         false
     }
 
     /// Returns the newest version of the commands and the schema that this program supports. See
-    /// [`StateMachine::machine_version`](consensus_api::StateMachine::machine_version) and
+    /// [`StateMachine::machine_version`](quorate_consensus_api::StateMachine::machine_version) and
     /// [`ApplyBatch::version`].
     fn machine_version(&self) -> u32 {
         0
     }
 
     /// Returns the version that every member must run to apply `command`. See
-    /// [`StateMachine::version_needed`](consensus_api::StateMachine::version_needed).
+    /// [`StateMachine::version_needed`](quorate_consensus_api::StateMachine::version_needed).
     fn version_needed(command: &Self::Command) -> u32 {
         let _ = command;
         0
     }
 
     /// Loads a snapshot into this new, empty database. The snapshot comes from an earlier program
-    /// of this service, which implemented [`StateMachine`](consensus_api::StateMachine) and wrote
+    /// of this service, which implemented [`StateMachine`](quorate_consensus_api::StateMachine) and wrote
     /// it for `version`. Implement this method to move such a service to disk.
     ///
     /// # Errors
@@ -166,7 +166,7 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
 }
 
 /// A state on disk that serves the queries of remote clients. See
-/// [`Queryable`](consensus_api::Queryable).
+/// [`Queryable`](quorate_consensus_api::Queryable).
 pub trait DiskQueryable: DiskStateMachine {
     /// The type of the queries that clients send.
     type Query: Payload;

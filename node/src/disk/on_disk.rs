@@ -10,14 +10,14 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::internal::database::{
+use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use consensus_api::internal::{Cancellation, lock};
-use consensus_api::{
+use quorate_consensus_api::internal::{Cancellation, lock};
+use quorate_consensus_api::{
     ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,
 };
-use durable::internal::{Claim, Purpose, allocated_bytes, check_reserve};
+use quorate_durable::internal::{Claim, Purpose, allocated_bytes, check_reserve};
 
 use crate::disk::archive::Archive;
 use crate::disk::directory::{self, OwnedDirectory};

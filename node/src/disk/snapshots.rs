@@ -18,15 +18,15 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::internal::database::ExportFn;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use futures::future::BoxFuture;
+use quorate_consensus_api::internal::database::ExportFn;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     IncomingSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError,
 };
-use durable::internal::{Claim, Purpose, check_reserve};
-use futures::future::BoxFuture;
-use replica::internal::SnapshotHeader;
+use quorate_durable::internal::{Claim, Purpose, check_reserve};
+use quorate_replica::internal::SnapshotHeader;
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
 use crate::disk::directory::{self, OwnedDirectory};
@@ -335,9 +335,9 @@ impl SnapshotWriter for Receiver {
 fn keep_received(unpacker: Unpacker, path: PathBuf) -> io::Result<()> {
     let files = unpacker.finish()?;
     if path.try_exists()? {
-        durable::sync_name(&path)?;
+        quorate_durable::sync_name(&path)?;
     } else {
-        durable::rename(files.path(), &path)?;
+        quorate_durable::rename(files.path(), &path)?;
     }
     Ok(())
 }

@@ -10,11 +10,11 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::database::{FIRST_RECORD_KEY, Records, Transaction};
-use consensus_api::internal::{Cancellation, lock};
-use consensus_api::{Failure, Index};
-use durable::internal::LockedFile;
-use replica::internal::{Digesting, REPLACE_NODE};
+use quorate_consensus_api::internal::database::{FIRST_RECORD_KEY, Records, Transaction};
+use quorate_consensus_api::internal::{Cancellation, lock};
+use quorate_consensus_api::{Failure, Index};
+use quorate_durable::internal::LockedFile;
+use quorate_replica::internal::{Digesting, REPLACE_NODE};
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};
 use crate::disk::directory::{self, OwnedDirectory};
@@ -282,8 +282,8 @@ impl<D: DiskStateMachine> Files<D> {
             }
         }
         drop(database);
-        durable::sync_directory(staged)?;
-        durable::rename(staged, &directory::database(&self.root, number))?;
+        quorate_durable::sync_directory(staged)?;
+        quorate_durable::rename(staged, &directory::database(&self.root, number))?;
         let Some(installed) = self.open(number)? else {
             return Err(format!(
                 "the database in {} lacks the node's records after a rename; keep all its files in the directory that the opening function gets",

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use consensus_api::health::{DiskUsage, Findings};
-use consensus_api::internal::{DirectoryUsage, lock};
-use durable::internal::{Claim, Space, allocated_bytes};
+use quorate_consensus_api::health::{DiskUsage, Findings};
+use quorate_consensus_api::internal::{DirectoryUsage, lock};
+use quorate_durable::internal::{Claim, Space, allocated_bytes};
 
 use crate::disk::directory::{DATABASE, RECEIVED, SCRATCH, names_in};
 use crate::disk::export_watch::ExportCost;

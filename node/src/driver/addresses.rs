@@ -1,8 +1,8 @@
 //! Validates the addresses in admin requests with the transport, before they are replicated to all
 //! members.
 
-use consensus_api::{Engine, Error, Membership, Transport, TransportError};
-use replica::AdminRequest;
+use quorate_consensus_api::{Engine, Error, Membership, Transport, TransportError};
+use quorate_replica::AdminRequest;
 
 use crate::driver::Driver;
 

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use consensus_api::Time;
+use quorate_consensus_api::Time;
 
 /// The wait continues only while each pass of the runtime adds at least this number of requests.
 const ADDED_MIN: usize = 4;

@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::{Error, StopCause, Time};
-use replica::internal::{APPLY_BEHIND, NODE_STOPPED, caught};
-use replica::{ApplyWork, Tickets};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Error, StopCause, Time};
+use quorate_replica::internal::{APPLY_BEHIND, NODE_STOPPED, caught};
+use quorate_replica::{ApplyWork, Tickets};
 
 use crate::driver::read_queue::{ReadQueue, Turn};
 use crate::handle::completion::BatchTimer;

@@ -4,9 +4,9 @@
 //! state machine, on the node's task or on another thread. A *ticket* holds the response channel of
 //! a pending request.
 
-use consensus_api::{Engine, LogReader, LogStorage, SendError, Time};
-use replica::Action;
-use replica::internal::{FRAME_OVERHEAD_BYTES, Stage};
+use quorate_consensus_api::{Engine, LogReader, LogStorage, SendError, Time};
+use quorate_replica::Action;
+use quorate_replica::internal::{FRAME_OVERHEAD_BYTES, Stage};
 
 use crate::driver::Driver;
 use crate::driver::snapshot_io::{ChunkRequest, SnapshotIo};

@@ -7,9 +7,9 @@
 use std::mem;
 use std::sync::Weak;
 
-use consensus_api::health::Findings;
-use consensus_api::{Engine, LogStorage, LogTime, Time};
-use replica::{Health, MemberReport, Replica, Status};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{Engine, LogStorage, LogTime, Time};
+use quorate_replica::{Health, MemberReport, Replica, Status};
 use tokio::sync::oneshot;
 
 use crate::driver::Driver;

@@ -4,7 +4,7 @@
 //! idle, and sends no heartbeats. *Host heartbeats* between the hosts replace the heartbeats of
 //! such groups. *Notices* are the host's requests to a group, such as to stop.
 
-use consensus_api::{Engine, Time, TransportEvent};
+use quorate_consensus_api::{Engine, Time, TransportEvent};
 
 use crate::driver::Driver;
 use crate::host::hosted_group::HostedGroup;

@@ -8,14 +8,14 @@ use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{
-    Entry, Error, LogStorage, StopCause, StorageError, Transport, TransportEvent, WriteSeq,
-};
 use futures::channel::mpsc::UnboundedReceiver;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{Stream, StreamExt};
-use replica::Load;
+use quorate_consensus_api::{
+    Entry, Error, LogStorage, StopCause, StorageError, Transport, TransportEvent, WriteSeq,
+};
+use quorate_replica::Load;
 use tokio::sync::mpsc;
 
 use crate::any_log::AnyLog;
@@ -278,10 +278,10 @@ fn poll_many<M>(
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Index;
     use futures::FutureExt;
     use futures::future::ready;
-    use replica::LoadPurpose;
+    use quorate_consensus_api::Index;
+    use quorate_replica::LoadPurpose;
 
     use super::*;
     use crate::LocalNetwork;

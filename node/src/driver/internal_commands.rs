@@ -2,7 +2,7 @@
 //!
 //! The *driver* is the task that runs a node's replica and does its I/O.
 
-use consensus_api::{Engine, Time};
+use quorate_consensus_api::{Engine, Time};
 
 use crate::driver::Driver;
 use crate::handle::internal_requests::InternalCommand;

@@ -33,12 +33,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{
+use futures::channel::mpsc::UnboundedReceiver;
+use quorate_consensus_api::{
     Clock, DiskSpace, Engine, Error, Index, LogStorage, LogTime, SnapshotStorage, Time, Transport,
     TransportEvent,
 };
-use futures::channel::mpsc::UnboundedReceiver;
-use replica::Replica;
+use quorate_replica::Replica;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 

@@ -15,8 +15,8 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
-use consensus_api::internal::lock;
-use consensus_api::{Error, Time};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Error, Time};
 
 use crate::handle::completion::BatchTimer;
 use crate::handle::ticket::ReadTicket;

@@ -8,9 +8,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::health::Findings;
-use consensus_api::{Engine, Failure, SnapshotStorage, Time};
-use replica::internal::{AnyApplier, AnyDatabase, catch_panic};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{Engine, Failure, SnapshotStorage, Time};
+use quorate_replica::internal::{AnyApplier, AnyDatabase, catch_panic};
 use tokio::sync::mpsc;
 
 use crate::disk::snapshots::{CopyPools, DiskSnapshots, TakeView, View};

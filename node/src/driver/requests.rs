@@ -7,11 +7,13 @@
 use std::pin::pin;
 use std::task::Context;
 
-use consensus_api::{Engine, Error, Index, LogReader, LogStorage, StopCause, StorageError, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use replica::AdminRequest;
-use replica::internal::AppliedEntries;
+use quorate_consensus_api::{
+    Engine, Error, Index, LogReader, LogStorage, StopCause, StorageError, Time,
+};
+use quorate_replica::AdminRequest;
+use quorate_replica::internal::AppliedEntries;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 

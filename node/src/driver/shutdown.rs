@@ -7,10 +7,10 @@ use std::any::Any;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Engine, Error, StopCause, Time};
 use futures::FutureExt;
-use replica::internal::{caught, panic_message};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Engine, Error, StopCause, Time};
+use quorate_replica::internal::{caught, panic_message};
 use tokio::sync::oneshot;
 
 use crate::driver::{Driver, Exit};

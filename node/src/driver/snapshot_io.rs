@@ -13,16 +13,16 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::Poll;
 
-use consensus_api::{
-    IncomingSnapshot, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
-    SnapshotStorage, SnapshotWriter, StorageError,
-};
 use futures::channel::mpsc::{self, UnboundedReceiver};
 use futures::future::{BoxFuture, Either};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use replica::internal::panic_message;
-use replica::{Chunk, ChunkRead, ChunkWrite};
+use quorate_consensus_api::{
+    IncomingSnapshot, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
+    SnapshotStorage, SnapshotWriter, StorageError,
+};
+use quorate_replica::internal::panic_message;
+use quorate_replica::{Chunk, ChunkRead, ChunkWrite};
 use tracing::Instrument;
 
 pub(crate) use crate::driver::snapshot_io::handle::SnapshotIoHandle;
@@ -290,7 +290,7 @@ impl SnapshotIo {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use consensus_api::{Generation, LogStorage, Membership};
+    use quorate_consensus_api::{Generation, LogStorage, Membership};
 
     use super::*;
     use crate::memory_log::MemoryLog;

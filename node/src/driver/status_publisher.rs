@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, StopCause, Time,
     Transport,
 };
-use replica::internal::log_field;
-use replica::{Replica, Status, Upgrade};
+use quorate_replica::internal::log_field;
+use quorate_replica::{Replica, Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::handle::shared_status::{SharedStatus, StatusDetails};

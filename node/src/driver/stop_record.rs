@@ -1,6 +1,6 @@
 //! [`StopRecorder`]: keeps the record of the command at which a node has stopped.
 
-use consensus_api::{ChangePosition, Failure, Index, LogStorage, StopRecord};
+use quorate_consensus_api::{ChangePosition, Failure, Index, LogStorage, StopRecord};
 
 use crate::any_log::AnyLog;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Clock, LogTime, Time};
+use quorate_consensus_api::{Clock, LogTime, Time};
 
 /// Minimum interval between wall-clock readings. Log time has a resolution of 1 ms.
 const READ_EVERY: Duration = Duration::from_micros(250);

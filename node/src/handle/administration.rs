@@ -5,9 +5,11 @@
 //! leader. A request that certainly had no effect, for example because there was no leader, is
 //! retried until its deadline. No other request is retried.
 
-use consensus_api::{Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine};
-use replica::internal::NODE_STOPPED;
-use replica::{AdminRequest, ReadLevel};
+use quorate_consensus_api::{
+    Error, GroupId, Index, Membership, MembershipError, NodeId, StateMachine,
+};
+use quorate_replica::internal::NODE_STOPPED;
+use quorate_replica::{AdminRequest, ReadLevel};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
@@ -168,7 +170,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Dropping the future does not cancel a snapshot that has begun.
     ///
     /// ```no_run
-    /// # use consensus_api::{Error, StateMachine};
+    /// # use quorate_consensus_api::{Error, StateMachine};
     /// # use quorate_node::Node;
     /// # async fn all_of_it<S: StateMachine>(node: Node<S>) -> Result<(), Error> {
     /// node.read(|_| ()).await?;
@@ -224,9 +226,9 @@ mod tests {
     use std::pin::pin;
     use std::sync::{Arc, Weak};
 
-    use consensus_api::NoSnapshots;
     use futures::FutureExt;
-    use replica::{NodeConfig, Upgrade};
+    use quorate_consensus_api::NoSnapshots;
+    use quorate_replica::{NodeConfig, Upgrade};
 
     use super::*;
     use crate::driver::status_publisher::StatusPublisher;

@@ -1,10 +1,10 @@
 //! The methods of [`Node`] that serve an archiver.
 
-use consensus_api::internal::Padded;
-use consensus_api::{
+use quorate_consensus_api::internal::Padded;
+use quorate_consensus_api::{
     ChangePosition, ClusterId, Entry, Error, GroupId, Index, LogTime, StateMachine, wire,
 };
-use replica::internal::ArchiveReport;
+use quorate_replica::internal::ArchiveReport;
 
 use crate::handle::Node;
 use crate::handle::changes::ChangeError;

@@ -4,12 +4,12 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
-use consensus_api::{
+use futures::FutureExt;
+use quorate_consensus_api::{
     Clock, Error, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
 };
-use futures::FutureExt;
-use replica::ReadLevel;
-use replica::internal::{SnapshotHeader, panic_message};
+use quorate_replica::ReadLevel;
+use quorate_replica::internal::{SnapshotHeader, panic_message};
 use tokio::io::AsyncWrite;
 
 use crate::backup::BackupInfo;
@@ -29,7 +29,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// wait for its unsynced data.
     ///
     /// ```no_run
-    /// # use consensus_api::{Error, StateMachine};
+    /// # use quorate_consensus_api::{Error, StateMachine};
     /// # use quorate_node::Node;
     /// # async fn back_up<S: StateMachine>(
     /// #     node: Node<S>,

@@ -5,7 +5,7 @@
 use std::cell::Cell;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Commands, Error, Payload, PayloadError, StateMachine};
+use quorate_consensus_api::{Commands, Error, Payload, PayloadError, StateMachine};
 
 use crate::handle::request::Request;
 use crate::handle::{Encoded, Node};
@@ -27,7 +27,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// no responses.
     ///
     /// ```no_run
-    /// # use consensus_api::{Error, StateMachine};
+    /// # use quorate_consensus_api::{Error, StateMachine};
     /// # use quorate_node::Node;
     /// # async fn add_up<S: StateMachine<Command = u64, Response = u64>>(node: Node<S>) -> Result<(), Error> {
     /// let totals = node.propose_batch([5, 7, 9]).await?;
@@ -155,7 +155,7 @@ thread_local! {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Raw;
+    use quorate_consensus_api::Raw;
 
     use super::*;
 

@@ -10,14 +10,14 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use bytes::Bytes;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use futures::Stream;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, LogTime, Payload,
     StateMachine,
 };
-use futures::Stream;
-use replica::Status;
-use replica::internal::{RequestHeader, Skipped};
+use quorate_replica::Status;
+use quorate_replica::internal::{RequestHeader, Skipped};
 use tokio::sync::oneshot;
 
 use crate::handle::Node;
@@ -30,7 +30,7 @@ pub struct Change<C> {
     /// The position of the command. Resume at [`position.next()`](ChangePosition::next).
     pub position: ChangePosition,
     /// The log time at which the command was applied, as in
-    /// [`ApplyContext::time`](consensus_api::ApplyContext::time). `None` for the oldest retained
+    /// [`ApplyContext::time`](quorate_consensus_api::ApplyContext::time). `None` for the oldest retained
     /// commands, if their time depends on entries that this node has compacted.
     pub time: Option<LogTime>,
     /// The command.

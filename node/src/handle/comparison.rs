@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
-use consensus_api::{Error, Failure, Index, StateMachine};
 use futures::future::{Either, select};
-use replica::internal::{InternalRequest, Marker, OnView};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Error, Failure, Index, StateMachine};
+use quorate_replica::internal::{InternalRequest, Marker, OnView};
 use tokio::sync::mpsc;
 
 use crate::handle::Node;

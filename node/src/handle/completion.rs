@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Error, Index, Time};
+use quorate_consensus_api::{Error, Index, Time};
 
 use crate::metrics::{Latencies, RequestKind, SlowRequest, Timeline};
 

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::marker::PhantomData;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     ApplyContext, Failure, Payload, PayloadError, Queryable, Snapshot, StateMachine,
 };
 

@@ -3,9 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::health::Findings;
-use consensus_api::{Error, StateMachine};
-use replica::{Health, MemberReport};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{Error, StateMachine};
+use quorate_replica::{Health, MemberReport};
 
 use crate::handle::Node;
 use crate::handle::request::{HealthCheckFn, HealthRequest, Request};
@@ -71,9 +71,9 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// ```
     /// # use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
-    /// use consensus_api::health::{Condition, ProblemKind};
+    /// use quorate_consensus_api::health::{Condition, ProblemKind};
     ///
-    /// # fn add<S: consensus_api::StateMachine>(node: quorate_node::Node<S>, is_mail_down: Arc<AtomicBool>) {
+    /// # fn add<S: quorate_consensus_api::StateMachine>(node: quorate_node::Node<S>, is_mail_down: Arc<AtomicBool>) {
     /// let _guard = node.add_health_check(move |findings| {
     ///     if is_mail_down.load(Ordering::Relaxed) {
     ///         let (cause, remedy) = ("the mail server does not respond", "start the mail server");

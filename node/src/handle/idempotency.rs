@@ -7,11 +7,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::{Explain, Explanation, RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE};
-use consensus_api::{Error, Index, Payload, StateMachine};
 use futures::FutureExt;
 use futures::future::select;
-use replica::internal::{
+use quorate_consensus_api::internal::{
+    Explain, Explanation, RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE,
+};
+use quorate_consensus_api::{Error, Index, Payload, StateMachine};
+use quorate_replica::internal::{
     ClusterVersionInternals, KEY_RETENTION, KEYS_MAX, KeyHeader, KeyedReply, RequestHeader,
     keys_not_agreed,
 };

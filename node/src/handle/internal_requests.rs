@@ -9,8 +9,8 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use consensus_api::{Error, Index, SessionOp, StateMachine};
-use replica::ReadLevel;
+use quorate_consensus_api::{Error, Index, SessionOp, StateMachine};
+use quorate_replica::ReadLevel;
 use tokio::sync::oneshot;
 
 use crate::handle::completion::Response;

@@ -1,6 +1,6 @@
 //! The method of [`Node`] that reads its counters.
 
-use consensus_api::{Error, StateMachine};
+use quorate_consensus_api::{Error, StateMachine};
 
 use crate::handle::Node;
 use crate::handle::request::Request;

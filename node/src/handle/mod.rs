@@ -39,11 +39,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
-use replica::internal::{InternalRequest, NODE_STOPPED, SessionIdKind, UpgradeInternals};
-use replica::{ReadLevel, SessionAnswer};
+use quorate_consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
+use quorate_replica::internal::{InternalRequest, NODE_STOPPED, SessionIdKind, UpgradeInternals};
+use quorate_replica::{ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
@@ -367,7 +367,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// ```no_run
     /// # use std::time::Duration;
-    /// # use consensus_api::{Error, StateMachine};
+    /// # use quorate_consensus_api::{Error, StateMachine};
     /// # use quorate_node::{Node, ReadLevel};
     /// # async fn levels<S: StateMachine<Command = u64>>(node: Node<S>, total: fn(&S) -> u64) -> Result<(), Error> {
     /// let (written_at, _) = node.propose_indexed(5).await?;
@@ -453,7 +453,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// typically a termination signal, and this call is the last statement of `main`:
     ///
     /// ```no_run
-    /// # use consensus_api::{Error, StateMachine};
+    /// # use quorate_consensus_api::{Error, StateMachine};
     /// # async fn run<S: StateMachine>(node: quorate_node::Node<S>, ctrl_c: impl Future) -> Result<(), Error> {
     /// node.run_until(ctrl_c).await?;
     /// # Ok(()) }

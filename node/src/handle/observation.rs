@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use consensus_api::{ClusterId, Error, NodeId, StateMachine};
-use replica::{PlacementStatus, Status, Upgrade};
+use quorate_consensus_api::{ClusterId, Error, NodeId, StateMachine};
+use quorate_replica::{PlacementStatus, Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::handle::Node;
@@ -26,7 +26,7 @@ impl<S: StateMachine, D> Node<S, D> {
         self.shared.status.placement()
     }
 
-    /// Returns this member's [priority in its engine](consensus_api::Engine::priority), such as
+    /// Returns this member's [priority in its engine](quorate_consensus_api::Engine::priority), such as
     /// Raft's `priority`. Returns 0 until the node's task has run for the first time.
     pub fn engine_priority(&self) -> u8 {
         self.shared.status.engine_priority()

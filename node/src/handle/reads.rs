@@ -9,12 +9,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::lock;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
 use futures::future::{Either, select};
-use replica::ReadLevel;
-use replica::internal::AnyApplier;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
+use quorate_replica::ReadLevel;
+use quorate_replica::internal::AnyApplier;
 use tokio::sync::oneshot;
 
 use crate::handle::Node;

@@ -7,11 +7,13 @@
 use std::sync::Weak;
 
 use bytes::Bytes;
-use consensus_api::health::Findings;
-use consensus_api::{Entry, Error, Index, Membership, NodeId, SessionOp, StorageError, Time};
 use futures::future::BoxFuture;
-use replica::internal::RequestHeader;
-use replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer, Upgrade};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{
+    Entry, Error, Index, Membership, NodeId, SessionOp, StorageError, Time,
+};
+use quorate_replica::internal::RequestHeader;
+use quorate_replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer, Upgrade};
 use tokio::sync::oneshot;
 
 use crate::handle::completion::Completion;
@@ -101,11 +103,11 @@ pub(crate) enum HealthRequest {
     /// Adds a check of the service, which runs until the service drops it.
     AddCheck(Weak<HealthCheckFn>),
     /// Records the report of an archiver.
-    ReportArchive(Box<replica::internal::ArchiveReport>),
+    ReportArchive(Box<quorate_replica::internal::ArchiveReport>),
     /// Ends the monitoring of the archives.
     ForgetArchives,
     /// Records a report of the outbox's deliverer.
-    ReportOutbox(replica::internal::OutboxReport),
+    ReportOutbox(quorate_replica::internal::OutboxReport),
 }
 
 /// The driver's response to [`Request::ReadLog`].

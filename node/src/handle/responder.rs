@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Error, Index, Time};
-use replica::Tickets;
-use replica::internal::AnyReply;
+use quorate_consensus_api::{Error, Index, Time};
+use quorate_replica::Tickets;
+use quorate_replica::internal::AnyReply;
 
 use crate::handle::completion::BatchTimer;
 use crate::handle::ticket::ProposalTicket;

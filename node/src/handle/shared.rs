@@ -9,15 +9,15 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::PayloadSchema;
-use consensus_api::internal::database::LastError;
-use consensus_api::{
+use futures::future::{Either, select};
+use quorate_consensus_api::internal::PayloadSchema;
+use quorate_consensus_api::internal::database::LastError;
+use quorate_consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
     SnapshotStorage, StateMachine, StopCause, Time, Timing,
 };
-use futures::future::{Either, select};
-use replica::internal::{Marker, NodeConfigInternals, SharedOrigin, UpgradeInternals};
-use replica::{NodeConfig, Status};
+use quorate_replica::internal::{Marker, NodeConfigInternals, SharedOrigin, UpgradeInternals};
+use quorate_replica::{NodeConfig, Status};
 use tokio::sync::mpsc::{UnboundedSender, WeakSender};
 use tokio::sync::oneshot;
 

@@ -1,7 +1,7 @@
 //! [`SharedStatus`]: the handles' view of the status that a node publishes.
 
-use consensus_api::NodeId;
-use replica::{PlacementStatus, Status, Upgrade};
+use quorate_consensus_api::NodeId;
+use quorate_replica::{PlacementStatus, Status, Upgrade};
 use tokio::sync::watch;
 
 /// The state that a node publishes beside its [`Status`], whose fields are fixed.

@@ -4,9 +4,9 @@
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
 
-use consensus_api::StateMachine;
 use futures::FutureExt;
-use replica::internal::panic_message;
+use quorate_consensus_api::StateMachine;
+use quorate_replica::internal::panic_message;
 
 use crate::handle::Node;
 use crate::handle::request::Request;
@@ -31,7 +31,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// keeps the node running, like a clone of the handle.
     ///
     /// ```no_run
-    /// # fn start<S: consensus_api::StateMachine>(node: quorate_node::Node<S>, send_mails: impl Future<Output = ()> + Send + 'static) {
+    /// # fn start<S: quorate_consensus_api::StateMachine>(node: quorate_node::Node<S>, send_mails: impl Future<Output = ()> + Send + 'static) {
     /// tokio::spawn(node.supervise("the sender of mails", send_mails));
     /// # }
     /// ```

@@ -10,10 +10,10 @@
 use std::any::Any;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::lock;
-use consensus_api::{Error, Index, Time};
-use replica::internal::{AnyApplier, AnyReply, AnyResponse, Stage, caught};
-use replica::{Reply, SessionAnswer};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Error, Index, Time};
+use quorate_replica::internal::{AnyApplier, AnyReply, AnyResponse, Stage, caught};
+use quorate_replica::{Reply, SessionAnswer};
 use tokio::sync::oneshot;
 
 use crate::handle::completion::{Completion, Response};

@@ -4,9 +4,9 @@
 
 use std::pin::pin;
 
-use consensus_api::{Error, StateMachine};
 use futures::future::select;
-use replica::ReadLevel;
+use quorate_consensus_api::{Error, StateMachine};
+use quorate_replica::ReadLevel;
 
 use crate::handle::Node;
 use crate::handle::request::Request;

@@ -9,7 +9,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
-use consensus_api::{ChangePosition, Entry, Generation, Index, NodeId, SnapshotMark, StorageError};
+use quorate_consensus_api::{
+    ChangePosition, Entry, Generation, Index, NodeId, SnapshotMark, StorageError,
+};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::backup::BackupInfo;

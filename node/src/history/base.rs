@@ -8,11 +8,11 @@ use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Failure, Index, LogSummary, LogTime, Membership, NodeId, SNAPSHOT_CHUNK_BYTES_MAX,
     SnapshotMark, SnapshotReader,
 };
-use replica::internal::{AnyApplier, StoredOrigin};
+use quorate_replica::internal::{AnyApplier, StoredOrigin};
 
 use crate::backup::signature::ServiceSignature;
 use crate::history::HistoryError;

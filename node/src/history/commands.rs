@@ -6,8 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionId, SessionOp};
-use replica::internal::{InternalRequest, RequestHeader};
+use quorate_consensus_api::{
+    ChangePosition, Entry, EntryKind, Index, LogTime, SessionId, SessionOp,
+};
+use quorate_replica::internal::{InternalRequest, RequestHeader};
 
 /// Maximum number of sessions whose retries are recognized. The oldest session is forgotten first.
 const SESSIONS_MAX: usize = 1 << 17;

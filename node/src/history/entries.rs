@@ -1,7 +1,7 @@
 //! [`entries_until`]: the entries of a history up to an end, which may lie within an entry.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{ChangePosition, Entry, Index, record};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{ChangePosition, Entry, Index, record};
 
 use crate::history::{History, HistoryError, Until};
 

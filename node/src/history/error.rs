@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use consensus_api::internal::{Explain, Explanation};
-use consensus_api::{ChangePosition, Failure, NodeId, StartError, StorageError};
+use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::{ChangePosition, Failure, NodeId, StartError, StorageError};
 
 use crate::backup::BackupError;
 

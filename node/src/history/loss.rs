@@ -5,8 +5,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionOp};
-use replica::internal::{InternalRequest, RequestHeader, is_agreement};
+use quorate_consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionOp};
+use quorate_replica::internal::{InternalRequest, RequestHeader, is_agreement};
 
 use crate::history::{History, HistoryError, Until, entries_until};
 

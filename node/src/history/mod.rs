@@ -12,7 +12,7 @@ mod error;
 mod loss;
 mod until;
 
-use consensus_api::{ClusterName, Entry, Index};
+use quorate_consensus_api::{ClusterName, Entry, Index};
 
 pub use self::backup::BackupHistory;
 pub use self::base::Base;

@@ -5,9 +5,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use consensus_api::{ChangePosition, Clock, Index, LogTime};
 use jiff::civil::DateTime;
 use jiff::{Span, SpanRelativeTo, Timestamp};
+use quorate_consensus_api::{ChangePosition, Clock, Index, LogTime};
 use thiserror::Error;
 
 use crate::backup::Utc;
@@ -149,7 +149,7 @@ fn parse_time(text: &str) -> Option<LogTime> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

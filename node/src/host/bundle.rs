@@ -9,8 +9,8 @@
 //! is quiescent.
 
 use bytes::{Buf, Bytes, BytesMut};
-use consensus_api::internal::{Encoding, Flag, Variants};
-use consensus_api::{Frame, GroupId, MessageError, Wire, wire};
+use quorate_consensus_api::internal::{Encoding, Flag, Variants};
+use quorate_consensus_api::{Frame, GroupId, MessageError, Wire, wire};
 
 use crate::host::link::{HostHeartbeat, QuiescenceRecord, Signal};
 
@@ -146,9 +146,9 @@ impl Iterator for Items {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Generation, Index, NodeId};
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use quorate_consensus_api::{Generation, Index, NodeId};
 
     use super::*;
 

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::task::{Context, Poll};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Frame, GroupId, GroupProblem, Identity, Lane, NodeId, SendError, StartError, Transport,
     TransportError, TransportEvent,
 };

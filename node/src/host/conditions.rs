@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::lock;
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{GroupId, NodeId};
 
 /// The conditions of all groups of a host, by kind and group.
 pub(crate) type HostConditions = Mutex<BTreeMap<ProblemKind, BTreeMap<GroupId, Condition>>>;

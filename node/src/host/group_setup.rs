@@ -6,9 +6,9 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::{Lineage, PayloadSchema, lock};
-use consensus_api::{ClusterName, Membership};
-use replica::NodeConfig;
+use quorate_consensus_api::internal::{Lineage, PayloadSchema, lock};
+use quorate_consensus_api::{ClusterName, Membership};
+use quorate_replica::NodeConfig;
 
 use crate::host::conditions::HostConditions;
 use crate::host::group_transport::GroupRegistration;
@@ -34,7 +34,7 @@ pub(crate) struct GroupSetup {
 
 impl GroupSetup {
     /// Returns whether the host's storage replaces a damaged storage. See
-    /// [`RecoveredGroups::is_substitute`](consensus_api::RecoveredGroups::is_substitute).
+    /// [`RecoveredGroups::is_substitute`](quorate_consensus_api::RecoveredGroups::is_substitute).
     pub(crate) fn is_substitute(&self) -> bool {
         self.registration.transport.shared.settings.is_substitute && !self.has_replacement_log
     }

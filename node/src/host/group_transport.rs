@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
-use consensus_api::health::Findings;
-use consensus_api::internal::lock;
-use consensus_api::{
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{
     Frame, GroupId, GroupProblem, Identity, Lane, NodeId, PeerConnection, SendError, StoreId,
     Transport, TransportError, TransportEvent,
 };

@@ -9,9 +9,9 @@ use std::task::{Context, Poll};
 
 use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
-use consensus_api::StopCause;
-use consensus_api::internal::lock;
-use replica::internal::Warnings;
+use quorate_consensus_api::StopCause;
+use quorate_consensus_api::internal::lock;
+use quorate_replica::internal::Warnings;
 
 /// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {

@@ -18,13 +18,13 @@ mod records;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_api::internal::lock;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Engine, Generation, GroupId, Membership, PeerConnection, Role, StopCause, Time,
 };
-use replica::Replica;
-use replica::internal::Activity;
+use quorate_replica::Replica;
+use quorate_replica::internal::Activity;
 
 use crate::host::conditions::GroupConditions;
 use crate::host::group_setup::GroupSetup;

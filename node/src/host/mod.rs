@@ -26,13 +26,13 @@ use std::pin::pin;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::lock;
-use consensus_api::{
+use futures::future::{Either, select};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{
     Clock, ClusterName, Error, Generation, GroupId, Identity, Index, LogStorage, NodeId,
     PeerConnection, Prng, StartError, StopCause, StorageError, StoreId,
 };
-use futures::future::{Either, select};
-use replica::NodeConfig;
+use quorate_replica::NodeConfig;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 

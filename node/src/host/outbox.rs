@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use consensus_api::{Frame, GroupId, Lane, SendError};
+use quorate_consensus_api::{Frame, GroupId, Lane, SendError};
 
 use crate::host::bundle::{self, OVERHEAD_BYTES};
 use crate::host::link::Signal;

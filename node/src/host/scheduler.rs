@@ -27,10 +27,10 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-use consensus_api::GroupId;
-use consensus_api::internal::lock;
 use futures::future::BoxFuture;
-use replica::internal::caught;
+use quorate_consensus_api::GroupId;
+use quorate_consensus_api::internal::lock;
+use quorate_replica::internal::caught;
 use tokio::task::{unconstrained, yield_now};
 
 use crate::prefetch::Region;

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::{
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{
     Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, StopCause, Time, Timing, Transport,
 };
 use tokio::sync::Notify;

@@ -4,7 +4,7 @@
 
 use std::task::Context;
 
-use consensus_api::{
+use quorate_consensus_api::{
     EngineName, GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError,
 };
 

@@ -13,11 +13,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Frame, GroupId, NodeId, StopCause, Time, TransportEvent};
 use futures::FutureExt;
-use replica::internal::panic_message;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Frame, GroupId, NodeId, StopCause, Time, TransportEvent};
+use quorate_replica::internal::panic_message;
 use tokio::sync::{oneshot, watch};
 
 use crate::host::bundle::{self, Item, Items};

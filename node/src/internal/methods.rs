@@ -4,14 +4,14 @@ use std::any::Any;
 use std::fmt;
 
 use bytes::Bytes;
-use consensus_api::internal::Lineage;
-use consensus_api::internal::database::{ExportFn, Records};
-use consensus_api::{
+use quorate_consensus_api::internal::Lineage;
+use quorate_consensus_api::internal::database::{ExportFn, Records};
+use quorate_consensus_api::{
     Error, Failure, GroupId, Index, LogStorage, NodeId, Queryable, SessionOp, StartError,
     StateMachine, StoreId,
 };
-use replica::internal::{ArchiveReport, Marker};
-use replica::internal_methods;
+use quorate_replica::internal::{ArchiveReport, Marker};
+use quorate_replica::internal_methods;
 
 use super::{
     AnyNode, ArchiveSource, ArchiveTail, Continuation, LogPosition, MetricFamily, ServiceSignature,

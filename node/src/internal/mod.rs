@@ -2,7 +2,7 @@
 
 mod methods;
 
-pub use replica::internal::{
+pub use quorate_replica::internal::{
     Activity, AdminRefusal, ArchiveReport, ClusterContinuation, ClusterVersionInternals,
     HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED, UNIQUE_SESSION, WritePipeline,
     approximate, byte_size, caught, outline_of_engine, sentence,

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{GroupId, Identity, Time};
-use replica::Health;
+use quorate_consensus_api::{GroupId, Identity, Time};
+use quorate_replica::Health;
 
 use crate::metrics::Gauges;
 use crate::metrics::catalog::{Latency, Series};

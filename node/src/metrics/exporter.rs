@@ -6,12 +6,12 @@ mod tests;
 use std::array;
 use std::time::Duration;
 
-use consensus_api::{GroupId, Identity, Role, Time};
 use metrics::{
     Counter, Gauge, Histogram, Label, Unit, counter, describe_counter, describe_gauge,
     describe_histogram, gauge, histogram,
 };
-use replica::Health;
+use quorate_consensus_api::{GroupId, Identity, Role, Time};
+use quorate_replica::Health;
 
 use crate::metrics::Gauges;
 use crate::metrics::catalog::{

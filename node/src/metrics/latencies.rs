@@ -7,10 +7,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::{Clock, Error, GroupId, Identity, Index, Time};
-use replica::NodeConfig;
-use replica::internal::{Stage, caught};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Clock, Error, GroupId, Identity, Index, Time};
+use quorate_replica::NodeConfig;
+use quorate_replica::internal::{Stage, caught};
 
 use crate::metrics::LatencyExporter;
 use crate::metrics::catalog::{LATENCIES, Latency};

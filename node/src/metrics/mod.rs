@@ -21,10 +21,10 @@ mod timeline;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use consensus_api::{
+use quorate_consensus_api::{
     EngineStatus, Error, GroupId, Identity, Index, Lane, NodeId, Role, Time, WriteSeq,
 };
-use replica::Health;
+use quorate_replica::Health;
 
 use catalog::Series;
 pub(crate) use counts::Counts;

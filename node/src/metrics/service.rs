@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replica::internal::{OutboxReport, Statistics};
+use quorate_replica::internal::{OutboxReport, Statistics};
 
 use crate::metrics::Metrics;
 use crate::metrics::catalog::{Description, Series};

@@ -6,9 +6,9 @@ use std::mem;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::{ClusterName, GroupId, Index, NodeId, Time};
-use replica::internal::{Stage, log_field};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{ClusterName, GroupId, Index, NodeId, Time};
+use quorate_replica::internal::{Stage, log_field};
 use tracing::Span;
 
 use crate::metrics::timeline::Timeline;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::Time;
-use replica::internal::Stage;
+use quorate_consensus_api::Time;
+use quorate_replica::internal::Stage;
 
 /// All stages, in the order of their discriminants.
 const STAGES: [Stage; 5] = [
@@ -80,7 +80,7 @@ impl Timeline {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use consensus_api::{ChangePosition, Entry, Index};
-use replica::internal::{AnyApplier, Trace};
+use quorate_consensus_api::{ChangePosition, Entry, Index};
+use quorate_replica::internal::{AnyApplier, Trace};
 
 use crate::history::{EntriesUntil, History, HistoryError, Until, entries_until};
 

@@ -3,8 +3,8 @@
 use std::fmt::{self, Debug};
 
 use bytes::Bytes;
-use consensus_api::internal::{Explain, Explanation};
-use consensus_api::{ApplyContext, ChangePosition, Failure, LogTime, Payload};
+use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::{ApplyContext, ChangePosition, Failure, LogTime, Payload};
 
 use crate::history::HistoryError;
 

@@ -12,9 +12,11 @@ mod start;
 use std::fmt;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, ChangePosition, Failure, LogTime, Payload, StateMachine};
-use replica::Applier;
-use replica::internal::Trace;
+use quorate_consensus_api::{
+    ApplyContext, ChangePosition, Failure, LogTime, Payload, StateMachine,
+};
+use quorate_replica::Applier;
+use quorate_replica::internal::Trace;
 
 use self::cursor::{Cursor, Stride};
 pub use self::error::{FailedCommand, ReplayError};

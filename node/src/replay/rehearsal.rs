@@ -9,8 +9,8 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use consensus_api::{ChangePosition, Failure, StateMachine};
-use replica::internal::{AnyApplier, Trace, catch_panic};
+use quorate_consensus_api::{ChangePosition, Failure, StateMachine};
+use quorate_replica::internal::{AnyApplier, Trace, catch_panic};
 
 use crate::history::{HistoryError, Until};
 use crate::replay::cursor::PROGRESS_INTERVAL;

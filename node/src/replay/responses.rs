@@ -17,8 +17,8 @@
 use std::io::{self, BufRead, BufWriter, Read, Write};
 
 use bytes::BytesMut;
-use consensus_api::{ChangePosition, ClusterName, Payload, StateMachine};
 use encoding_rs::UTF_8;
+use quorate_consensus_api::{ChangePosition, ClusterName, Payload, StateMachine};
 
 use crate::history::{HistoryError, Until};
 use crate::replay::{ErrorOf, Replay};
@@ -187,7 +187,7 @@ impl<'a> RecordReader<'a> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

@@ -4,9 +4,9 @@
 
 use std::fmt;
 
-use consensus_api::{ChangePosition, Failure, Index, StateMachine};
-use replica::Applier;
-use replica::internal::AnyApplier;
+use quorate_consensus_api::{ChangePosition, Failure, Index, StateMachine};
+use quorate_replica::Applier;
+use quorate_replica::internal::AnyApplier;
 
 use crate::backup::signature::ServiceSignature;
 use crate::history::{Base, History, HistoryError, Until};

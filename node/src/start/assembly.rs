@@ -6,9 +6,11 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Clock, Engine, GroupId, Identity, SnapshotStorage, StartError, Transport};
-use replica::internal::AnyApplier;
-use replica::{NodeConfig, Replica};
+use quorate_consensus_api::{
+    Clock, Engine, GroupId, Identity, SnapshotStorage, StartError, Transport,
+};
+use quorate_replica::internal::AnyApplier;
+use quorate_replica::{NodeConfig, Replica};
 use tokio::runtime::Handle;
 use tracing::Instrument;
 

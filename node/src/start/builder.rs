@@ -7,10 +7,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Clock, Engine, LogStorage, Membership, NodeId, StartError, StateMachine, Transport,
 };
-use replica::{ApplyOn, NodeConfig};
+use quorate_replica::{ApplyOn, NodeConfig};
 
 use crate::any_log::AnyLog;
 use crate::handle::Node;

@@ -6,7 +6,7 @@
 use std::future::poll_fn;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, ClusterName, Engine, EngineName, Generation, Identity, Incarnation, Index, LogStorage,
     LogSummary, Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError,
     StoreId, WriteSeq,

@@ -1,6 +1,6 @@
 //! [`Choice`]: selects the engine that a node runs.
 
-use consensus_api::{Engine, EngineName, LogStorage, StartError, StateMachine, Transport};
+use quorate_consensus_api::{Engine, EngineName, LogStorage, StartError, StateMachine, Transport};
 
 use crate::handle::Node;
 use crate::start::builder::Builder;

@@ -21,11 +21,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Write;
 
-use consensus_api::internal::program_name;
-use consensus_api::{
+use quorate_consensus_api::internal::program_name;
+use quorate_consensus_api::{
     ChangePosition, ClusterId, Failure, Index, LogReader, LogStorage, Membership, NodeId,
 };
-use replica::internal::{
+use quorate_replica::internal::{
     ClusterContinuation, Digesting, StoredOrigin, is_rolled_back, without_stores,
 };
 

@@ -7,13 +7,13 @@
 //! A snapshot's *mark* names its last entry, and the membership as of that entry. The *applier*
 //! owns the state machine, and applies committed entries to it.
 
-use consensus_api::internal::Explain;
-use consensus_api::{
+use quorate_consensus_api::internal::Explain;
+use quorate_consensus_api::{
     Engine, Failure, Index, LogStorage, Membership, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX,
     SnapshotMark, SnapshotStorage, StartError, StorageError,
 };
-use replica::Replica;
-use replica::internal::AnyApplier;
+use quorate_replica::Replica;
+use quorate_replica::internal::AnyApplier;
 
 use crate::start::initial_state::RecoveredApplier;
 use crate::start::machine::StartingMachine;

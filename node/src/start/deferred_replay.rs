@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::{iter, thread};
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::{
+use quorate_consensus_api::{
     ChangePosition, Entry, Generation, Index, LogTime, Membership, NodeId, SnapshotMark,
     SnapshotReader, SnapshotStorage, StartError, record,
 };
-use replica::internal::ClusterContinuation;
+use quorate_replica::internal::ClusterContinuation;
 use tokio::runtime::Handle;
 
 use crate::history::base::{BaseSnapshot, read_snapshot};
@@ -284,7 +284,7 @@ fn replay(
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

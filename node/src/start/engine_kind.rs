@@ -1,6 +1,6 @@
 //! [`EngineKind`]: an engine that is selected at run time.
 
-use consensus_api::{Capabilities, Engine, EngineName};
+use quorate_consensus_api::{Capabilities, Engine, EngineName};
 
 /// The name and the capabilities of an engine. A restore and a recovery need nothing else of it, so
 /// a program can select it at run time.

@@ -8,12 +8,12 @@ use std::any::Any;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_api::internal::{Lineage, lock};
-use consensus_api::{
+use quorate_consensus_api::internal::{Lineage, lock};
+use quorate_consensus_api::{
     Engine, GroupId, GroupProblem, NodeId, StartError, StateMachine, StorageError,
 };
-use replica::NodeConfig;
-use replica::internal::NodeConfigInternals;
+use quorate_replica::NodeConfig;
+use quorate_replica::internal::NodeConfigInternals;
 
 use crate::handle::Node;
 use crate::host::Host;

@@ -10,12 +10,12 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::{fmt, thread};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Clock, ClusterName, GroupStorage, Identity, Incarnation, NodeId, Prng, StartError, StoreId,
     Transport,
 };
-use replica::NodeConfig;
-use replica::internal::{NodeConfigInternals, log_field};
+use quorate_replica::NodeConfig;
+use quorate_replica::internal::{NodeConfigInternals, log_field};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tracing::Instrument;
@@ -186,7 +186,7 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
 /// compiled once.
 fn start(
     setup: HostSetup,
-    engine: consensus_api::EngineName,
+    engine: quorate_consensus_api::EngineName,
     mut storage: AnyStorage,
     mut transport: Box<dyn Transport>,
 ) -> Result<HostInner, StartError> {

@@ -5,11 +5,11 @@
 //! state machine, and applies committed entries to it. A snapshot's *mark* names its last entry,
 //! and the membership as of that entry.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Failure, GroupId, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
 };
-use replica::internal::{AnyApplier, ClusterContinuation};
-use replica::{ApplyWork, Replica};
+use quorate_replica::internal::{AnyApplier, ClusterContinuation};
+use quorate_replica::{ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;

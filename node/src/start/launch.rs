@@ -10,12 +10,12 @@
 use std::any::Any;
 use std::sync::Arc;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Clock, ClusterName, Engine, EngineName, Identity, Incarnation, LogStorage, LogSummary,
     Membership, NodeId, Recovered, SnapshotStorage, StartError, StoreId, Transport,
 };
-use replica::internal::{ClusterContinuation, NodeConfigInternals, log_field};
-use replica::{NodeConfig, Replica, ReplicaSetup};
+use quorate_replica::internal::{ClusterContinuation, NodeConfigInternals, log_field};
+use quorate_replica::{NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
 use tracing::Span;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     ChangePosition, Entry, Index, LogReader, LogTime, Membership, SnapshotReader, SnapshotStorage,
 };
-use replica::internal::SnapshotHeader;
+use quorate_replica::internal::SnapshotHeader;
 
 use crate::history::base::{BaseSnapshot, read_snapshot};
 use crate::history::{Base, History, HistoryError, HistoryInfo, Until};

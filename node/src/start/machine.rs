@@ -3,9 +3,9 @@
 //! The *applier* owns the state machine, and applies committed entries to it. A *deferred replay*
 //! applies the entries of a recovered cluster at the node's first start.
 
-use consensus_api::{Failure, Membership, StateMachine};
-use replica::Applier;
-use replica::internal::{AnyApplier, AnyMachine};
+use quorate_consensus_api::{Failure, Membership, StateMachine};
+use quorate_replica::Applier;
+use quorate_replica::internal::{AnyApplier, AnyMachine};
 
 /// A state machine of any type that has no applier yet.
 pub(super) trait StartingMachine: AnyMachine {

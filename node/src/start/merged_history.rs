@@ -12,7 +12,7 @@
 //!
 //! A *generation* is a term or a ballot. A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Entry, Generation, Index, LogReader, LogSummary, Membership, NodeId, SnapshotMark, StoreId,
 };
 

@@ -17,12 +17,12 @@
 //! A *checkpoint* is a snapshot that refers to the state machine's database, and holds no copy. A
 //! *quarantined* log is a damaged log that the storage has set aside.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Failure, Generation, Index, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, Snapshot,
     SnapshotMark, SnapshotReader, StartError,
 };
-use replica::Replica;
-use replica::internal::{AnyApplier, SnapshotHeader};
+use quorate_replica::Replica;
+use quorate_replica::internal::{AnyApplier, SnapshotHeader};
 
 use crate::disk::archive::Checkpoint;
 use crate::disk::directory;

@@ -7,8 +7,10 @@
 
 use std::time::{Duration, Instant};
 
-use consensus_api::{ChangePosition, Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage};
-use replica::internal::{AnyApplier, ClusterContinuation};
+use quorate_consensus_api::{
+    ChangePosition, Entry, Failure, Index, NodeId, SnapshotMark, SnapshotStorage,
+};
+use quorate_replica::internal::{AnyApplier, ClusterContinuation};
 use tokio::sync::watch;
 
 use crate::history::{Base, HistoryError, last_before};

@@ -11,12 +11,12 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, SnapshotMark,
     SnapshotWriter, StateMachine,
 };
-use replica::internal::ClusterVersionInternals;
-use replica::{Applier, ClusterVersion};
+use quorate_replica::internal::ClusterVersionInternals;
+use quorate_replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
@@ -44,7 +44,7 @@ use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 /// restored it. Dropping the future before that also leaves the log empty.
 ///
 /// ```no_run
-/// # use consensus_api::{Engine, LogStorage, NodeId, StateMachine};
+/// # use quorate_consensus_api::{Engine, LogStorage, NodeId, StateMachine};
 /// # use quorate_node::{BackupError, NewCluster, restore_backup};
 /// # async fn restore<E: Engine, S: StateMachine + Default>(
 /// #     file: impl tokio::io::AsyncRead + Unpin + Send + 'static,

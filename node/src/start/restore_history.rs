@@ -6,12 +6,12 @@
 
 use std::io::{self, Write};
 
-use consensus_api::{
+use quorate_consensus_api::{
     ChangePosition, ClusterName, EngineName, Generation, Index, LogStorage, Membership, NodeId,
     SnapshotMark, StateMachine,
 };
-use replica::Applier;
-use replica::internal::ClusterContinuation;
+use quorate_replica::Applier;
+use quorate_replica::internal::ClusterContinuation;
 use tokio::sync::watch;
 
 use crate::backup::signature::ServiceSignature;

@@ -19,11 +19,11 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, Engine, Generation, Index, LogStorage, LogSummary, Membership, NodeId,
     SnapshotMark, SnapshotReader, StartError, StateMachine, StopRecord, StoreId,
 };
-use replica::internal::{StoredOrigin, without_stores};
+use quorate_replica::internal::{StoredOrigin, without_stores};
 
 use crate::history::{History, HistoryError, HistoryInfo};
 use crate::start::builder::check_members;

@@ -5,9 +5,11 @@ use std::io::{self, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use consensus_api::{ClusterName, Index, LogTime, Membership, NodeId, Payload, StateMachine};
 use futures::FutureExt;
-use replica::internal::{initial_version, write_initial_snapshot};
+use quorate_consensus_api::{
+    ClusterName, Index, LogTime, Membership, NodeId, Payload, StateMachine,
+};
+use quorate_replica::internal::{initial_version, write_initial_snapshot};
 use tokio::io::AsyncWrite;
 
 use crate::backup::BackupInfo;
@@ -110,7 +112,7 @@ impl Write for ByteCounter {
 mod tests {
     use std::io::Read;
 
-    use consensus_api::{ApplyContext, Failure, SerdeSnapshot};
+    use quorate_consensus_api::{ApplyContext, Failure, SerdeSnapshot};
 
     use super::*;
 

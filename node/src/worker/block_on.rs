@@ -9,11 +9,11 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use consensus_api::{
+use futures::future::{Either, select};
+use quorate_consensus_api::{
     Failure, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError,
 };
-use futures::future::{Either, select};
-use replica::internal::caught;
+use quorate_replica::internal::caught;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 

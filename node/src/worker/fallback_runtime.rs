@@ -6,7 +6,7 @@ use std::future::Future;
 use std::time::Duration;
 use std::{io, thread};
 
-use consensus_api::Failure;
+use quorate_consensus_api::Failure;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 

@@ -14,16 +14,16 @@ use std::io::Write;
 use std::sync::Arc;
 use std::{mem, thread};
 
-use consensus_api::internal::Cancellation;
-use consensus_api::{
+use futures::channel::mpsc::UnboundedSender;
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::{
     ChangePosition, Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark,
     SnapshotStorage, StopCause, StorageError,
 };
-use futures::channel::mpsc::UnboundedSender;
-use replica::internal::{
+use quorate_replica::internal::{
     Announcement, AnyApplier, PendingTimer, ReplySink, Statistics, catch_panic, caught,
 };
-use replica::{ApplyWork, ClusterVersion, PointInTime, Tickets};
+use quorate_replica::{ApplyWork, ClusterVersion, PointInTime, Tickets};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use replica::ApplyOn;
-use replica::internal::AnyMachine;
+use quorate_replica::ApplyOn;
+use quorate_replica::internal::AnyMachine;
 
 /// The place where a state machine runs.
 ///
 /// Unless an option sets the placement, a nonblocking state machine runs on the node's task from
 /// its first command. It moves to a thread permanently after a batch that takes longer than half a
-/// heartbeat, or once [`may_block`](consensus_api::StateMachine::may_block) returns `true`.
+/// heartbeat, or once [`may_block`](quorate_consensus_api::StateMachine::may_block) returns `true`.
 #[derive(Debug)]
 pub(crate) struct ApplyPlacement {
     on: ApplyOn,

@@ -8,11 +8,11 @@
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};
 
-use consensus_api::internal::Cancellation;
-use consensus_api::{NodeId, StopCause};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
-use replica::internal::caught;
-use replica::{ApplyOn, ApplyWork};
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::{NodeId, StopCause};
+use quorate_replica::internal::caught;
+use quorate_replica::{ApplyOn, ApplyWork};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
 use tracing::Span;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, options};
+use quorate_consensus_api::{NodeId, options};
 
 options! {
     /// Configuration of a register node: its cluster, the members and the timeouts. Start from

@@ -1,4 +1,4 @@
-//! [`Driver`]: the task that runs [`paxos::register`]. It feeds the state machine requests, frames,
+//! [`Driver`]: the task that runs [`quorate_paxos::register`]. It feeds the state machine requests, frames,
 //! completed writes and time, and executes the effects.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::internal::lock;
-use consensus_api::{
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{
     After, Clock, DiskSpace, Effects, Frame, LogStorage, Message as _, MessageError, NodeId,
     Outgoing, PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport,
     TransportEvent,
 };
-use node::internal::{WritePipeline, caught};
-use paxos::register::{
+use quorate_node::internal::{WritePipeline, caught};
+use quorate_paxos::register::{
     Answer, Body, Change, ChangeId, Message, Registers, Request, RequestId, RequestOutcome,
 };
 use tokio::sync::{mpsc, oneshot};

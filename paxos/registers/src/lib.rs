@@ -2,7 +2,7 @@
 //!
 //! [`Registers`] is the handle to a node. Every node accepts any request, proposes it, and is an
 //! acceptor for the other nodes. Every acknowledged change is on a majority of the disks.
-//! [`paxos::register`], a pure state machine, makes the decisions; this crate gives it a journal, a
+//! [`quorate_paxos::register`], a pure state machine, makes the decisions; this crate gives it a journal, a
 //! transport, a clock and a task. The crate is separate from `node`, which depends on no particular
 //! protocol.
 //!
@@ -10,7 +10,7 @@
 //!   propose, change, read ──► Registers ──► task: requests, frames, durable writes, time
 //!                                             │ ▲
 //!                                             ▼ │
-//!                                    paxos::register::Registers ──► messages, journal writes, responses
+//!                                    quorate_paxos::register::Registers ──► messages, journal writes, responses
 //! ```
 //!
 //! # Guarantees
@@ -55,16 +55,16 @@ mod driver;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Clock, ClusterName, EngineName, Identity, Incarnation, LogReader, LogStorage, Membership,
     PeerConnection, StartError, StoreId, Transport,
 };
-use paxos::register::Registers as Core;
+use quorate_paxos::register::Registers as Core;
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
-pub use paxos::register::{Answer, Change, ChangeId, Timeouts};
+pub use quorate_paxos::register::{Answer, Change, ChangeId, Timeouts};
 
 pub use self::config::RegistersConfig;
 use self::driver::{Call, Driver, DriverStatus};
@@ -295,7 +295,7 @@ impl Registers {
     ///
     /// The change takes effect at most once, as long as the node that first received it has
     /// executed no other change of this key, or at most
-    /// [`RECENT_CHANGES_MAX`](paxos::register::RECENT_CHANGES_MAX) other changes have taken effect
+    /// [`RECENT_CHANGES_MAX`](quorate_paxos::register::RECENT_CHANGES_MAX) other changes have taken effect
     /// since. After that, a compare-and-set or a first write whose outcome is no longer recorded
     /// fails with [`RegisterError::Forgotten`]. Any other change would take effect again.
     ///

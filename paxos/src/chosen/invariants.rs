@@ -2,7 +2,9 @@
 //!
 //! The *watermark* is the commit index that was written to disk.
 
-use consensus_api::{Generation, Index, Invariants, Membership, NodeId, TrackedLog, quorum};
+use quorate_consensus_api::{
+    Generation, Index, Invariants, Membership, NodeId, TrackedLog, quorum,
+};
 
 use crate::acceptor::Acceptor;
 use crate::log::Ballots as _;

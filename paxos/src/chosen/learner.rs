@@ -1,6 +1,6 @@
 //! [`Learner`]: catch-up on slots that other members know to be chosen.
 
-use consensus_api::{Index, NodeId};
+use quorate_consensus_api::{Index, NodeId};
 
 /// The highest commit index reported by another member, and the state of the catch-up request to
 /// that member.

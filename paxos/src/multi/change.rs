@@ -25,8 +25,8 @@
 //! *store* is a node's disk, identified by a random ID. A slot is *open* until it is known to be
 //! chosen.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Effects, Entry, EntryKind, Index, LogTime, Membership, MembershipChange, NodeId, ProposalId,
     Refusal, StoreId, UnhashedTime,
 };

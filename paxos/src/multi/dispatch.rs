@@ -4,7 +4,7 @@
 //! were replaced could never learn the new membership. This is safe, because a promise or an
 //! acceptance counts only if its sender is a voter for the slot concerned.
 
-use consensus_api::{After, Effects, Entry, Generation, NodeId};
+use quorate_consensus_api::{After, Effects, Entry, Generation, NodeId};
 
 use super::phase_one::ReportPart;
 use super::{Body, LeaderInfo, Message, MultiPaxos};

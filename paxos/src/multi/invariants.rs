@@ -6,7 +6,7 @@
 //! has proposed its barrier. The *watermark* is the commit index that was written to disk. The
 //! *window* is the number of slots above the commit index in which a leader may propose.
 
-use consensus_api::{Index, Invariants, Membership, ReadQueue};
+use quorate_consensus_api::{Index, Invariants, Membership, ReadQueue};
 
 use super::peer::Peer;
 use super::proposer::{Leadership, OwnWrite};

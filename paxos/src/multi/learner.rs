@@ -4,7 +4,7 @@
 //! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
 //! has proposed its barrier.
 
-use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
 use super::peer::PastEntries;
 use super::{Body, Message, MultiPaxos, State};

@@ -3,7 +3,7 @@
 //! A *report* lists the values that a voter has accepted.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     DurableState, Generation, Index, Lane, MessageError, ReadRound, Wire as _, wire,
 };
 
@@ -142,7 +142,7 @@ pub enum Body {
 /// unbounded write. As entries, these slots take 1.1 MiB.
 pub const NOOPS_MAX: u64 = 16_384;
 
-impl consensus_api::Message for Message {
+impl quorate_consensus_api::Message for Message {
     fn lane(&self) -> Lane {
         match self.body {
             Body::Accept(_)

@@ -36,7 +36,7 @@ mod watermark;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
     Event, FlowLimits, Generation, Index, LeadershipTransfer, LogSummary, Membership,
     MembershipChange, NodeId, PeerProgress, Role, Setup, StartError, Time, TrackedLog,

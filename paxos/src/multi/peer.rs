@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     FlowLimits, Generation, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, TrackedLog,
     UnhashedTime, Window,
 };

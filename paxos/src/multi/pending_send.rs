@@ -3,7 +3,7 @@
 //!
 //! A *report* lists the values that a voter has accepted.
 
-use consensus_api::{Effects, EntryRange, Generation, Index, NodeId, Sent};
+use quorate_consensus_api::{Effects, EntryRange, Generation, Index, NodeId, Sent};
 
 use super::{Body, Message, MultiPaxos};
 use crate::chosen::{PendingSend, Purpose};

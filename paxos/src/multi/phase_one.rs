@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
 use super::pending_send::ReportRequest;
 use super::proposer::Leadership;

@@ -6,9 +6,9 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::internal::HeartbeatTimer;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::HeartbeatTimer;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, ProposalId, ReadQueue,
     ReadRound, Time, UnhashedTime, WriteSeq,
 };

@@ -6,7 +6,7 @@
 //! A *host* is a process that runs replicas of many *groups*, each with its own log. A *host
 //! heartbeat* is one message between two hosts that stands for all their idle groups.
 
-use consensus_api::{NodeId, Time, UnhashedTime};
+use quorate_consensus_api::{NodeId, Time, UnhashedTime};
 
 use super::peer::Peer;
 use super::{Body, Message, MultiPaxos, State};

@@ -15,8 +15,8 @@
 //! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
 //! has proposed its barrier. An *incarnation* is one run of a node's process.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Effects, Generation, Index, NodeId, ReadId, ReadRound, Refusal};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Effects, Generation, Index, NodeId, ReadId, ReadRound, Refusal};
 
 use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;

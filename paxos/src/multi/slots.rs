@@ -1,7 +1,7 @@
 //! [`Slots`]: a set of slots, stored as ranges. Unlike Raft's match index, a Paxos acknowledgement
 //! covers a set of slots, not a prefix.
 
-use consensus_api::Index;
+use quorate_consensus_api::Index;
 
 /// A set of slots.
 #[derive(Clone, Hash, Default, Debug)]

@@ -3,8 +3,8 @@
 //! The *watermark* is the commit index that was written to disk. The *window* is the number of
 //! slots above the commit index in which a leader may propose.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Effects, ElectionTimers, Generation, Index, LeadershipTransfer, LogSummary, Membership,
     MembershipChange, NodeId, Setup, StartError, TrackedLog,
 };

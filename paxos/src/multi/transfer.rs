@@ -11,7 +11,9 @@
 
 use std::cmp::Reverse;
 
-use consensus_api::{After, Effects, Generation, NodeId, ProposalId, Refusal, TransferRequest};
+use quorate_consensus_api::{
+    After, Effects, Generation, NodeId, ProposalId, Refusal, TransferRequest,
+};
 
 use super::{Body, Message, MultiPaxos, State};
 

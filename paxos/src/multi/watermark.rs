@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Effects, Index, Op, WriteSeq};
+use quorate_consensus_api::{Effects, Index, Op, WriteSeq};
 
 use super::{Message, MultiPaxos};
 

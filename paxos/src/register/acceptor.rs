@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     Commands, Effects, Entry, EntryKind, Generation, Index, LogSummary, LogTime, Membership,
     MessageError, Op, ProposalId, SnapshotMark, Wire as _, WriteSeq,
 };
@@ -70,7 +70,7 @@ struct Compaction {
 }
 
 /// The constant generation of all journal entries. The journal has no ballots of its own.
-const JOURNAL_GENERATION: Generation = Generation::new(1, consensus_api::NodeId(0));
+const JOURNAL_GENERATION: Generation = Generation::new(1, quorate_consensus_api::NodeId(0));
 
 /// The journal is compacted once its length exceeds twice the number of cells by this number of
 /// entries.

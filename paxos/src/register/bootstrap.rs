@@ -12,7 +12,7 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{Effects, NodeId, StoreId};
+use quorate_consensus_api::{Effects, NodeId, StoreId};
 
 use super::admission::Stage;
 use super::{Message, Registers};

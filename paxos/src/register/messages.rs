@@ -4,7 +4,7 @@
 //! register.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Generation, Lane, MessageError, NodeId, StoreId, Wire as _, wire};
+use quorate_consensus_api::{Generation, Lane, MessageError, NodeId, StoreId, Wire as _, wire};
 
 use super::acceptor::{Accepted, Cell};
 use super::state::State;
@@ -70,7 +70,7 @@ pub enum Body {
     },
 }
 
-impl consensus_api::Message for Message {
+impl quorate_consensus_api::Message for Message {
     fn lane(&self) -> Lane {
         Lane::Data
     }

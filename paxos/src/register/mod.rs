@@ -6,7 +6,7 @@
 //! register ([`Change::Init`]) is Lamport's single-decree Paxos.
 //!
 //! The state machine is pure. Its inputs are requests, messages, completed writes and time. Its
-//! outputs are messages, journal writes (as operations of [`consensus_api::LogStorage`]) and
+//! outputs are messages, journal writes (as operations of [`quorate_consensus_api::LogStorage`]) and
 //! responses. A promise or an acceptance is durable in the journal before it is sent.
 //!
 //! * **A read finishes an unfinished write.** If a quorum reports the same ballot, that state is
@@ -38,7 +38,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     After, Effects, Entry, Generation, LogSummary, Membership, MessageError, NodeId, Prng, StoreId,
     Time, WriteSeq,
 };

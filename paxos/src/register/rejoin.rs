@@ -28,8 +28,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{After, Effects, Generation, NodeId, StoreId};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{After, Effects, Generation, NodeId, StoreId};
 
 use super::acceptor::Cell;
 use super::admission::Stage;

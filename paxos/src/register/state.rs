@@ -1,7 +1,7 @@
 //! [`State`]: the contents of a register, and the [`Change`]s that can be applied to it.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Membership, MessageError, NodeId, Wire, wire};
+use quorate_consensus_api::{Membership, MessageError, NodeId, Wire, wire};
 
 /// The idempotency key of a change. The client draws it at random, reuses it for retries, and never
 /// uses it for another change.

@@ -1,7 +1,7 @@
 //! The acceptor's message handlers (Lamport 2001, section 2.2, P1a). One promise covers all slots,
 //! as in Multi-Paxos. That is stricter than a promise per slot, and needs only one number.
 
-use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
 use super::membership::Rights;
 use super::{Body, Message, Paxos};

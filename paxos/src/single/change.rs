@@ -17,8 +17,8 @@
 
 use std::time::Duration;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Effects, Entry, EntryKind, LogTime, Membership, MembershipChange, NodeId, Outcome, ProposalId,
     Refusal, StoreId,
 };

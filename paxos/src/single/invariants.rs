@@ -5,7 +5,7 @@
 //! An *attempt* is one try to get a value chosen at one ballot. A slot is *open* until it is known
 //! to be chosen.
 
-use consensus_api::Invariants;
+use quorate_consensus_api::Invariants;
 
 use super::Paxos;
 use super::membership::Rights;

@@ -1,8 +1,8 @@
 //! The learner: finds out which slots are chosen, from the proposer or from any other member, and
 //! requests missing entries.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 
 use super::membership::Rights;
 use super::{Body, Message, Paxos, Won};
@@ -128,7 +128,7 @@ impl Paxos {
             self.attempt = None;
             self.timers.begun = None; // another member decided the slot, so this is no sample of this ballot's latency
         }
-        self.timers.finish_at = consensus_api::Time::MAX;
+        self.timers.finish_at = quorate_consensus_api::Time::MAX;
         let newest_first = self.log.memberships().iter().rev();
         let mut new_memberships = newest_first.take_while(|entry| entry.index > before);
         if self.log.snapshot_index() > before || new_memberships.any(|entry| entry.index <= index) {

@@ -18,8 +18,8 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Effects, Index, Membership, NodeId, Op, Outcome, Refusal, StoreId, TrackedLog, WriteSeq,
 };
 

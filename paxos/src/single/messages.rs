@@ -1,7 +1,7 @@
 //! [`Message`]: the messages between members, and their encoding.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as _, wire};
+use quorate_consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as _, wire};
 
 use crate::quorum::Quorums;
 
@@ -113,7 +113,7 @@ pub enum Body {
     },
 }
 
-impl consensus_api::Message for Message {
+impl quorate_consensus_api::Message for Message {
     fn lane(&self) -> Lane {
         match self.body {
             Body::Accept { .. } | Body::Value { .. } | Body::Learn { .. } => Lane::Data,

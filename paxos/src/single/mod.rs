@@ -22,7 +22,7 @@ mod timers;
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event,
     FlowLimits, Generation, Index, LogSummary, Membership, NodeId, Outcome, PeerProgress,
     ProposalId, Refusal, Role, Setup, StartError, StoreId, Time, TrackedLog, UnhashedTime,

@@ -1,6 +1,6 @@
 //! Sending of entries to other members: this member's proposal, fetched values, and chosen entries.
 
-use consensus_api::{Effects, EntryRange, Generation, Index};
+use quorate_consensus_api::{Effects, EntryRange, Generation, Index};
 
 use super::proposer::{Accepting, Stage};
 use super::{Body, Message, Paxos};

@@ -10,8 +10,8 @@
 //!
 //! A slot is *open* until it is known to be chosen.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     After, Effects, Engine, Entry, EntryKind, Generation, Index, NodeId, Outcome, ProposalId,
     Refusal, Time, WriteSeq,
 };

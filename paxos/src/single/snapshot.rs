@@ -1,6 +1,6 @@
 //! Installation of a snapshot from another member. The node does the transfer.
 
-use consensus_api::{Effects, SnapshotMark};
+use quorate_consensus_api::{Effects, SnapshotMark};
 
 use super::{Message, Paxos};
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Generation, Index, LogSummary, Setup, StartError, TrackedLog};
+use quorate_consensus_api::{Generation, Index, LogSummary, Setup, StartError, TrackedLog};
 
 use super::change::Change;
 use super::membership::{self, Rights};

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, Prng, Time, Timing};
+use quorate_consensus_api::{NodeId, Prng, Time, Timing};
 
 use super::Paxos;
 use crate::ballot_backoff::BallotBackoff;

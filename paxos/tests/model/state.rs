@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Generation, NodeId, StoreId, Time};
+use quorate_consensus_api::{Generation, NodeId, StoreId, Time};
 use quorate_paxos::register::{
     Accepted, Change, ChangeId, Message, Request, RequestId, RequestOutcome, Timeouts,
 };

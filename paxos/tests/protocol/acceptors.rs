@@ -1,7 +1,7 @@
 //! Acceptor rules: which responses are sent, and what must be durable first. The tests of both
 //! engines include this module.
 
-use consensus_api::{Engine as _, Generation, Index};
+use quorate_consensus_api::{Engine as _, Generation, Index};
 
 use super::{ACCEPT, Body, Cluster, ClusterExt, PREPARE, ballot, is_accepted, is_nack, is_promise};
 

@@ -1,7 +1,7 @@
 //! Helpers that build ballots and disk images.
 
-use consensus_api::{Entry, Generation, NodeId, Op};
-use testkit::protocol::Image;
+use quorate_consensus_api::{Entry, Generation, NodeId, Op};
+use quorate_testkit::protocol::Image;
 
 pub(crate) const fn ballot(round: u64, node: u64) -> Generation {
     Generation::new(round, NodeId(node))

@@ -4,9 +4,9 @@
 use std::num::NonZero;
 
 use bytes::Bytes;
-use consensus_api::{Generation, Index, Message as _, NodeId, ReadRound, StoreId};
+use quorate_consensus_api::{Generation, Index, Message as _, NodeId, ReadRound, StoreId};
 use quorate_paxos::{self as multi, register, single};
-use testkit::protocol::properties::messages::{
+use quorate_testkit::protocol::properties::messages::{
     assert_golden_bytes, assert_strict_decoding, encode,
 };
 

@@ -1,7 +1,7 @@
 //! Random schedules of both engines.
 
 use quorate_paxos::{MultiPaxos, MultiPaxosConfig, Paxos, PaxosConfig};
-use testkit::protocol::properties::schedules::{Odds, Plan, check_all_properties};
+use quorate_testkit::protocol::properties::schedules::{Odds, Plan, check_all_properties};
 
 /// Aggressive fault rates: most of the time, some links are cut.
 const ODDS: Odds = Odds {

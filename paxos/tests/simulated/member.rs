@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{
+use quorate_consensus_api::{
     After, Batch, Effects, Entry, Index, LogSummary, Membership, NodeId, Op, Outgoing, StoreId,
     Time, WriteSeq,
 };

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, EntryKind, Membership, MembershipChange, NodeId, Outcome, Role, StoreId, Time,
 };
 use quorate_raft::RaftConfig;
-use testkit::protocol::{timing, voters};
+use quorate_testkit::protocol::{timing, voters};
 
 use crate::Cluster;
 use crate::election::{nodes, vote_request};

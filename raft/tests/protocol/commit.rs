@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Entry, Generation, Index, NodeId, ReadRound, Role};
+use quorate_consensus_api::{Entry, Generation, Index, NodeId, ReadRound, Role};
 use quorate_raft::Body;
 
 use crate::Cluster;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Event, Generation, Index, NodeId, ReadRound, Role, Time};
+use quorate_consensus_api::{Engine, Event, Generation, Index, NodeId, ReadRound, Role, Time};
 use quorate_raft::{Body, Candidacy, Term};
-use testkit::protocol::{Image, timing, voters};
+use quorate_testkit::protocol::{Image, timing, voters};
 
 use crate::Cluster;
 use crate::logs::{hard_state, start_with_log};

@@ -1,10 +1,10 @@
 //! Raft-specific tests of entries that replace heartbeats: only heartbeat responses report a
-//! priority. The tests for all leader-based engines are in `testkit::protocol`.
+//! priority. The tests for all leader-based engines are in `quorate_testkit::protocol`.
 
 use std::time::Duration;
 
 use quorate_raft::RaftConfig;
-use testkit::protocol::timing;
+use quorate_testkit::protocol::timing;
 
 use crate::Cluster;
 

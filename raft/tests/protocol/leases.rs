@@ -1,12 +1,12 @@
 //! Raft-specific tests of lease reads. The tests for all leader-based engines are in
-//! `testkit::protocol`.
+//! `quorate_testkit::protocol`.
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Role};
+use quorate_consensus_api::{Engine, Role};
 use quorate_raft::{Body, Candidacy};
-use testkit::protocol::properties::Subject as _;
-use testkit::protocol::{timing, voters};
+use quorate_testkit::protocol::properties::Subject as _;
+use quorate_testkit::protocol::{timing, voters};
 
 use crate::Cluster;
 use crate::election::{granted, vote_request};

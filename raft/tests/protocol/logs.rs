@@ -1,8 +1,8 @@
 //! Builders of on-disk logs for the tests.
 
 use bytes::Bytes;
-use consensus_api::{Entry, Generation, Index, Membership, NodeId, Op, SnapshotMark};
-use testkit::protocol::Image;
+use quorate_consensus_api::{Entry, Generation, Index, Membership, NodeId, Op, SnapshotMark};
+use quorate_testkit::protocol::Image;
 
 use crate::Cluster;
 

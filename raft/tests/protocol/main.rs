@@ -7,8 +7,8 @@ mod election;
 mod heartbeats;
 /// The tests that every leader-based engine must pass.
 mod leader_properties {
-    testkit::leader_tests!(crate::packets::RaftSubject);
-    testkit::leader_tests! { crate::packets::RaftSubject:
+    quorate_testkit::leader_tests!(crate::packets::RaftSubject);
+    quorate_testkit::leader_tests! { crate::packets::RaftSubject:
         heartbeats {
             heartbeat_is_due_one_interval_after_acknowledged_entry,
             busy_leader_sends_one_heartbeat_per_election_timeout,
@@ -41,7 +41,7 @@ mod transfers;
 use quorate_raft::Raft;
 
 /// A simulated Raft cluster whose messages, disks and clocks the test controls.
-type Cluster = testkit::protocol::Cluster<Raft>;
+type Cluster = quorate_testkit::protocol::Cluster<Raft>;
 
 /// Returns the engine of a running member, for the calls that are not events.
 fn engine_mut(cluster: &mut Cluster, id: u64) -> &mut Raft {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Op, ProposalId, Role,
     Time,
 };
-use testkit::protocol::{Image, timing, voters};
+use quorate_testkit::protocol::{Image, timing, voters};
 
 use crate::Cluster;
 use crate::election::{granted, nodes, vote_request};

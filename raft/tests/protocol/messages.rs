@@ -1,8 +1,10 @@
 //! Golden tests of the encoding of Raft messages.
 
-use consensus_api::{Generation, Index, NodeId, ReadRound};
+use quorate_consensus_api::{Generation, Index, NodeId, ReadRound};
 use quorate_raft::{Body, Candidacy, Message, Term};
-use testkit::protocol::properties::messages::{assert_golden_bytes, assert_strict_decoding};
+use quorate_testkit::protocol::properties::messages::{
+    assert_golden_bytes, assert_strict_decoding,
+};
 
 fn one_of_each() -> Vec<Message> {
     let index = Index(1 << 40);

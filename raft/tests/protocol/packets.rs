@@ -1,12 +1,12 @@
 //! Builders and predicates for Raft messages in flight.
 
-use consensus_api::{Entry, Generation, Index, ReadRound};
+use quorate_consensus_api::{Entry, Generation, Index, ReadRound};
 use quorate_raft::{Body, Candidacy, Message, Raft, RaftConfig, Term};
-use testkit::protocol::properties::{Kind, Subject};
+use quorate_testkit::protocol::properties::{Kind, Subject};
 
 use crate::Cluster;
 
-pub(crate) type Packet = testkit::protocol::Packet<Message>;
+pub(crate) type Packet = quorate_testkit::protocol::Packet<Message>;
 
 /// The adapter that runs the shared tests of leader-based engines on Raft.
 pub(crate) struct RaftSubject;

@@ -2,8 +2,8 @@
 //! five members. This file has the constrained election, which Raft's election restriction can
 //! block. The other two scenarios are among the tests for all leader-based engines.
 
-use consensus_api::{Engine, Membership, NodeId};
-use testkit::protocol::{Links, one_timeout, timing};
+use quorate_consensus_api::{Engine, Membership, NodeId};
+use quorate_testkit::protocol::{Links, one_timeout, timing};
 
 use crate::Cluster;
 

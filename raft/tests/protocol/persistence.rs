@@ -1,12 +1,12 @@
 //! Tests of durability: what must be on disk before a message is sent, and what survives a restart.
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     DurableState, Effects, Engine, Entry, Event, Generation, Index, LogSummary, Message as _,
     NodeId, Op, Outcome, Role, StartError, Time, WriteSeq,
 };
 use quorate_raft::{Body, Candidacy, Message, Raft, Term};
-use testkit::protocol::timing;
+use quorate_testkit::protocol::timing;
 
 use crate::Cluster;
 use crate::election::vote_request;

@@ -1,8 +1,8 @@
 //! Tests of quiescence: when a replica may go without ticks, and how host heartbeats replace the
 //! heartbeats of its group.
 
-use consensus_api::{Engine, Event, NodeId, Role};
-use testkit::protocol::timing;
+use quorate_consensus_api::{Engine, Event, NodeId, Role};
+use quorate_testkit::protocol::timing;
 
 use crate::packets::is_append;
 use crate::{Cluster, engine_mut};

@@ -1,7 +1,7 @@
 //! Randomized simulation of Raft with crashes and partitions.
 
 use quorate_raft::{Raft, RaftConfig};
-use testkit::protocol::properties::schedules::{Odds, check_all_properties};
+use quorate_testkit::protocol::properties::schedules::{Odds, check_all_properties};
 
 #[test]
 #[ignore = "takes long"]

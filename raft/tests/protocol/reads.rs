@@ -1,9 +1,9 @@
 //! Raft-specific tests of linearizable reads. The tests for all leader-based engines are in
-//! `testkit::protocol`.
+//! `quorate_testkit::protocol`.
 
 use std::time::Duration;
 
-use consensus_api::Refusal;
+use quorate_consensus_api::Refusal;
 use quorate_raft::Body;
 
 use crate::Cluster;

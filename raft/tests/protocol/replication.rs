@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Entry, EntryKind, Event, FlowLimits, Generation, Index, Lane, Message as _, NodeId,
     Outcome, ReadRound, Refusal, Role,
 };
 use quorate_raft::{Body, Term};
-use testkit::protocol::timing;
+use quorate_testkit::protocol::timing;
 
 use crate::Cluster;
 use crate::logs::{generation_of, start_with_log};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Event, Index, NodeId, Role};
+use quorate_consensus_api::{Engine, Event, Index, NodeId, Role};
 use quorate_raft::RaftConfig;
-use testkit::protocol::{timing, voters};
+use quorate_testkit::protocol::{timing, voters};
 
 use crate::{Cluster, engine_mut};
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Entry, Event, Generation, Index, Membership, NodeId, ReadRound};
+use quorate_consensus_api::{
+    Engine, Entry, Event, Generation, Index, Membership, NodeId, ReadRound,
+};
 use quorate_raft::Body;
 
 use crate::Cluster;

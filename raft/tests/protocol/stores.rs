@@ -1,7 +1,7 @@
 //! Tests of how a leader records the stores of the members. A *store* is a node's disk, identified
 //! by a random ID.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Event, Index, MembershipChange, NodeId, Outcome, Role, StoreId, TransferRequest,
 };
 

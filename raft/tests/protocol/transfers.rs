@@ -1,11 +1,11 @@
 //! Raft-specific tests of leadership transfer. The tests for all leader-based engines are in
-//! `testkit::protocol`.
+//! `quorate_testkit::protocol`.
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Outcome, Role, TransferRequest};
+use quorate_consensus_api::{Engine, Outcome, Role, TransferRequest};
 use quorate_raft::{Body, RaftConfig};
-use testkit::protocol::timing;
+use quorate_testkit::protocol::timing;
 
 use crate::Cluster;
 use crate::packets::{inject, is_timeout_now, is_vote_request};

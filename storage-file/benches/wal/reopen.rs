@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Instant;
 
-use consensus_api::{Batch, Index, LogStorage, Op, WriteSeq};
+use quorate_consensus_api::{Batch, Index, LogStorage, Op, WriteSeq};
 use quorate_storage_file::FileLogConfig;
 use stats_alloc::Region;
 

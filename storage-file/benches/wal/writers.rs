@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Commands, Entry, EntryKind, Generation, Index, LogStorage, LogTime, NodeId, Op,
     ProposalId, WriteSeq,
 };

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use durable::Access;
-use durable::internal::LockedFile;
+use quorate_durable::Access;
+use quorate_durable::internal::LockedFile;
 
 /// A directory and its files. File names contain no path separators.
 pub trait Folder: Send + Sync + 'static {
@@ -169,7 +169,7 @@ impl RealFolder {
             Access::Umask
         };
         // Callers add the operation and the path, and need the error number of the system.
-        durable::create_directory(path, access).map_err(|error| error.cause)?;
+        quorate_durable::create_directory(path, access).map_err(|error| error.cause)?;
         Ok(Self {
             path: path.to_owned(),
             owner_only,
@@ -277,7 +277,7 @@ impl Folder for RealFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        durable::sync_directory(&self.path).map_err(|error| error.cause)
+        quorate_durable::sync_directory(&self.path).map_err(|error| error.cause)
     }
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
@@ -382,7 +382,7 @@ impl File for fs::File {
     }
 
     fn sync(&self) -> io::Result<()> {
-        durable::sync_data(self)
+        quorate_durable::sync_data(self)
     }
 }
 

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use durable::internal::LockedFile;
+use quorate_durable::internal::LockedFile;
 
 use crate::disk::{File, Folder, Lock, RealFolder, Volume, lock_unless_held};
 

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use consensus_api::RecordError;
+use quorate_consensus_api::RecordError;
 
 use crate::error::DamageKind;
 

@@ -10,7 +10,7 @@
 //! need not verify each small entry.
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::{
+use quorate_consensus_api::{
     Entry, Generation, GroupId, Index, Membership, Op, SnapshotMark, StoreId, record,
     record::{
         RecordError,

@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use consensus_api::health::Findings;
-use consensus_api::{
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{
     Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
 };

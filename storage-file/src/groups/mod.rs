@@ -18,10 +18,10 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
-use consensus_api::{
+use futures::channel::oneshot;
+use quorate_consensus_api::{
     Batch, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, RecoveredGroups, StorageError,
 };
-use futures::channel::oneshot;
 
 pub use self::group_log::GroupLog;
 use self::shared_log::{Progress, SharedLog, Waiter};
@@ -182,7 +182,7 @@ impl GroupStorage for SharedFileLog {
         let logs = shared.log.resources.shared.logs();
         // The index always has group 0, so that group counts only if its log has content.
         let found = logs.iter().filter(|(id, _)| {
-            *id != LogId::FIRST || recovered.outline != consensus_api::LogSummary::default()
+            *id != LogId::FIRST || recovered.outline != quorate_consensus_api::LogSummary::default()
         });
         self.logs = found
             .map(|(id, _)| (id.group, KnownLog::closed(id.number)))

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 
-use consensus_api::internal::lock;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Batch, DiskSpace, StorageError, StoreId, WriteSeq};
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Batch, DiskSpace, StorageError, StoreId, WriteSeq};
 
 use super::snapshots::{self, SnapshotDirectories};
 use crate::format::operation::{LogId, LogOp};

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use consensus_api::{Index, Op, record};
+use quorate_consensus_api::{Index, Op, record};
 
 use crate::format::operation::EXTENT_BYTES_MAX;
 use crate::format::segment::{Segment, SegmentPosition};

@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{GroupId, LogSummary, Op};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{GroupId, LogSummary, Op};
 
 use crate::format::batch::Section;
 use crate::format::operation::{LogId, LogOp};

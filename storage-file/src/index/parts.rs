@@ -1,7 +1,7 @@
 //! [`Part`]: operations with consecutive entries merged, so that summary and index are updated once
 //! per run instead of once per entry.
 
-use consensus_api::{Entry, EntryKind, Generation, LogSummary, Op, Run};
+use quorate_consensus_api::{Entry, EntryKind, Generation, LogSummary, Op, Run};
 
 use crate::format::operation::LogOp;
 use crate::index::extents::Span;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{EntryKind, Index};
+use quorate_consensus_api::{EntryKind, Index};
 
 use crate::disk::Folder;
 use crate::error::{DamageKind, DamagedLog, ReadError};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::StorageError;
+use quorate_consensus_api::StorageError;
 
 use crate::disk::{File, Folder};
 use crate::format::segment::Segment;

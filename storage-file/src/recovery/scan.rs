@@ -14,7 +14,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Index, StorageError};
+use quorate_consensus_api::{Index, StorageError};
 
 use crate::disk::Folder;
 use crate::error::ReadError;

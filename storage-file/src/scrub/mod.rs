@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use consensus_api::{StorageError, StoreId};
+use quorate_consensus_api::{StorageError, StoreId};
 use tracing::Span;
 
 use self::monitor::Monitor;

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use consensus_api::health::DiskUsage;
-use consensus_api::internal::DirectoryUsage;
-use durable::internal::{Claim, Space};
+use quorate_consensus_api::health::DiskUsage;
+use quorate_consensus_api::internal::DirectoryUsage;
+use quorate_durable::internal::{Claim, Space};
 
 use crate::format::segment::{self, UNFINISHED};
 use crate::snapshots;

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use consensus_api::internal::lock;
-use consensus_api::{Index, StorageError};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Index, StorageError};
 
 use super::Target;
 use super::paced_file::{Pace, PacedFile};

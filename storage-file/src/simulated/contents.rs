@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::Prng;
+use quorate_consensus_api::Prng;
 
 const SECTOR_BYTES: usize = 512;
 

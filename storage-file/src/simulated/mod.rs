@@ -20,8 +20,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use consensus_api::Prng;
-use consensus_api::internal::lock;
+use quorate_consensus_api::Prng;
+use quorate_consensus_api::internal::lock;
 
 use crate::disk::{Folder, Volume};
 use contents::Contents;

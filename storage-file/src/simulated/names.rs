@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::Prng;
+use quorate_consensus_api::Prng;
 
 /// Entries of a simulated directory. Each name maps to a file's position in the disk's file table.
 #[derive(Clone, Default)]

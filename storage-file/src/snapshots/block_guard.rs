@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind::NotADirectory, ErrorKind::NotFound};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use durable::internal::LockedFile;
+use quorate_durable::internal::LockedFile;
 
 use crate::disk::freeing_stalls_syncs;
 
@@ -68,10 +68,10 @@ impl Drop for BlockGuard {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use consensus_api::{
+    use futures::executor::block_on;
+    use quorate_consensus_api::{
         Generation, Index, LogStorage, Membership, NodeId, SnapshotMark, SnapshotStorage,
     };
-    use futures::executor::block_on;
 
     use super::*;
     use crate::FileLog;

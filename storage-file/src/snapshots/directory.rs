@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use consensus_api::{StorageError, StoreId};
+use quorate_consensus_api::{StorageError, StoreId};
 
 use crate::disk::Folder;
 use crate::format::operation::LogId;

@@ -11,10 +11,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::CorruptionRemedy;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
-use durable::internal::SYNC_BYTES;
+use quorate_consensus_api::CorruptionRemedy;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
+use quorate_durable::internal::SYNC_BYTES;
 
 use crate::disk::{File, Folder, is_full};
 use crate::snapshots::room::Room;

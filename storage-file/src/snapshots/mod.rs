@@ -32,9 +32,9 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::internal::lock;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Identity, IncomingSnapshot, Index, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
     SnapshotStorage, SnapshotWriter, StorageError, StoreId,
 };

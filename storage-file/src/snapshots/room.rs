@@ -3,8 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use consensus_api::DiskSpace;
-use durable::internal::{Claim, Purpose};
+use quorate_consensus_api::DiskSpace;
+use quorate_durable::internal::{Claim, Purpose};
 
 use crate::disk::Folder;
 use crate::shared::Shared;

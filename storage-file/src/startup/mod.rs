@@ -5,7 +5,7 @@ pub(crate) mod set_aside;
 mod truncated_view;
 pub(crate) mod validation;
 
-use consensus_api::{Identity, Recovered, StorageError};
+use quorate_consensus_api::{Identity, Recovered, StorageError};
 
 use self::validation::Validated;
 use crate::config::FileLogConfig;

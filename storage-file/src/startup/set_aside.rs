@@ -5,7 +5,7 @@
 
 use std::io;
 
-use consensus_api::{StorageError, StoreId};
+use quorate_consensus_api::{StorageError, StoreId};
 
 use super::truncated_view::Cut;
 use crate::disk::Folder;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Identity, SnapshotMark, StorageError, StoreId};
+use quorate_consensus_api::{Identity, SnapshotMark, StorageError, StoreId};
 
 use super::set_aside;
 use super::truncated_view::{Cut, TruncatedView};

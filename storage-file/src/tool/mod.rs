@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use consensus_api::{Entry, GroupId, StartError, StorageError};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use quorate_consensus_api::{Entry, GroupId, StartError, StorageError};
 
 pub use self::repair::Repair;
 use crate::error::NO_GROUP;
@@ -37,7 +37,7 @@ impl Action {
     /// if a node would reject it, 2 if it cannot be examined. Shows a progress bar unless the output
     /// itself goes to the terminal. Error messages are prefixed with `program`.
     pub fn run(&self, program: &str) -> ExitCode {
-        self.run_with(|error| program::print_error(program, error))
+        self.run_with(|error| quorate_program::print_error(program, error))
     }
 
     /// Runs the subcommand like [`run`](Self::run), but passes an error to `report_error` instead

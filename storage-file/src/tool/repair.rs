@@ -7,8 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use consensus_api::internal::program_name;
-use consensus_api::{
+use quorate_consensus_api::internal::program_name;
+use quorate_consensus_api::{
     ClusterName, EngineName, Identity, Incarnation, NodeId, StartError, StorageError, StoreId,
 };
 use serde_json::json;

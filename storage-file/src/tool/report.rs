@@ -1,6 +1,6 @@
 //! Formats the output of `quorate log` as text or JSON.
 
-use consensus_api::{Entry, GroupId, Op, StorageError};
+use quorate_consensus_api::{Entry, GroupId, Op, StorageError};
 use serde_json::json;
 
 use crate::inspect::{BatchSummary, SegmentSummary, Stop, Verdict, entries_in};
@@ -80,8 +80,8 @@ fn stop_text(stop: &Stop) -> String {
     format!(
         "\n{subject} has stopped at position {}: {}\nif every member stops there, go back to the state before it: {}",
         stop.record.position,
-        program::printable(&stop.record.cause),
-        program::printable(&stop.command)
+        quorate_program::printable(&stop.record.cause),
+        quorate_program::printable(&stop.command)
     )
 }
 

@@ -9,7 +9,7 @@
 //! derived from its random salt. A *part* is one operation, or consecutive entries that the index
 //! records together.
 
-use consensus_api::{Batch, WriteSeq};
+use quorate_consensus_api::{Batch, WriteSeq};
 
 use crate::format::batch::{self, BatchPosition, Body, HEADER_BYTES};
 use crate::format::operation::{LogOp, Seed};

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use consensus_api::StorageError;
-use consensus_api::internal::lock;
+use quorate_consensus_api::StorageError;
+use quorate_consensus_api::internal::lock;
 use tracing::Span;
 
 use crate::io_thread::catch_panic;

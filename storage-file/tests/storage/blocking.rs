@@ -4,7 +4,7 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use consensus_api::{Index, LogReader, LogStorage, Op, WriteSeq};
+use quorate_consensus_api::{Index, LogReader, LogStorage, Op, WriteSeq};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::internal::faulty::Operation;

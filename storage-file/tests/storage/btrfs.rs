@@ -4,7 +4,7 @@ use std::fs::{create_dir, rename};
 use std::path::Path;
 use std::process::Command;
 
-use consensus_api::StorageError;
+use quorate_consensus_api::StorageError;
 use quorate_storage_file::RecoveryMode;
 use tempfile::TempDir;
 

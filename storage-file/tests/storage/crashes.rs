@@ -3,7 +3,7 @@
 
 use std::task::Poll;
 
-use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
+use quorate_consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

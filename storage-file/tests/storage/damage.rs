@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{Batch, Index, LogReader, LogStorage, StorageError};
+use quorate_consensus_api::{Batch, Index, LogReader, LogStorage, StorageError};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 
 use crate::harness::*;

@@ -1,7 +1,7 @@
 //! Tests that acknowledged batches are durable, and that a write group costs one sync.
 
 use crate::harness::*;
-use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
+use quorate_consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 use std::io::ErrorKind;
 use std::task::Poll;

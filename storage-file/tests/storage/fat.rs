@@ -1,7 +1,7 @@
 //! Tests on file systems that cannot replace a file safely, such as FAT. A start continues in the
 //! last segment unless its tail is torn.
 
-use consensus_api::{Batch, StorageError};
+use quorate_consensus_api::{Batch, StorageError};
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::Volume;
 use quorate_storage_file::internal::simulated::SimulatedDisk;

@@ -12,8 +12,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use consensus_api::{LogStorage, StorageError, WriteSeq};
 use crc32c::crc32c;
+use quorate_consensus_api::{LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

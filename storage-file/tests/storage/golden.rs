@@ -8,7 +8,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use consensus_api::{Entry, Generation, LogSummary};
+use quorate_consensus_api::{Entry, Generation, LogSummary};
 
 use crate::files::copy_directory;
 use crate::groups::host::{Host, write_groups};

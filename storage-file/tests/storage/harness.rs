@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
-pub(crate) use consensus_api::Prng;
-use consensus_api::{
+pub(crate) use futures::executor::block_on;
+pub(crate) use quorate_consensus_api::Prng;
+use quorate_consensus_api::{
     Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation,
     Index, LogReader, LogStorage, LogTime, Membership, NodeId, Op, ProposalId, Recovered,
     SnapshotMark, StorageError, StoreId, WriteSeq,
 };
-pub(crate) use futures::executor::block_on;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 use quorate_storage_file::{FileLog, FileLogConfig};
-use testkit::conformance::Model;
+use quorate_testkit::conformance::Model;
 
 /// Path of the log under test on the simulated disk.
 pub(crate) const DIRECTORY: &str = "/node-1";

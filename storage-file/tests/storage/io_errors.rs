@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::task::Poll;
 
-use consensus_api::{Index, LogStorage, StorageError, WriteSeq};
+use quorate_consensus_api::{Index, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

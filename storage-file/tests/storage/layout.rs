@@ -2,8 +2,10 @@
 //! format has changed and needs a new version.
 
 use bytes::{BufMut, Bytes};
-use consensus_api::{Entry, Generation, Index, Membership, NodeId, SnapshotMark, StoreId, record};
 use crc32c::crc32c;
+use quorate_consensus_api::{
+    Entry, Generation, Index, Membership, NodeId, SnapshotMark, StoreId, record,
+};
 use quorate_storage_file::RecoveryMode;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::internal::simulated::SimulatedDisk;

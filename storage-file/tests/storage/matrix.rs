@@ -8,7 +8,7 @@
 
 use std::path::Path;
 
-use consensus_api::{Batch, Op, StorageError};
+use quorate_consensus_api::{Batch, Op, StorageError};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

@@ -1,6 +1,6 @@
 //! Tests the checks of a log's owner and format version, and the directory lock.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, ClusterName, EngineName, Identity, LogStorage, NodeId, StorageError, WriteSeq,
 };
 use quorate_storage_file::FileLog;
@@ -122,7 +122,10 @@ fn creation_interrupted_by_power_loss_starts_over() {
         drop(open(&disk, inline_config()));
         disk.crash();
         let (_, recovered) = open(&disk, inline_config()).unwrap();
-        assert_eq!(recovered.outline, consensus_api::LogSummary::default());
+        assert_eq!(
+            recovered.outline,
+            quorate_consensus_api::LogSummary::default()
+        );
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 
 use bytes::Bytes;
-use consensus_api::{Index, LogStorage, StorageError, WriteSeq};
+use quorate_consensus_api::{Index, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::internal::faulty::Operation;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig};

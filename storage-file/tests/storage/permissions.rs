@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, SnapshotMark};
 use futures::executor::block_on;
+use quorate_consensus_api::{Generation, Index, LogStorage, Membership, NodeId, SnapshotMark};
 use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::identity;

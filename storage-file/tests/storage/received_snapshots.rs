@@ -2,7 +2,7 @@
 //! wrong bytes.
 
 use bytes::Bytes;
-use consensus_api::{IncomingSnapshot, LogStorage, SnapshotWriter, StorageError, StoreId};
+use quorate_consensus_api::{IncomingSnapshot, LogStorage, SnapshotWriter, StorageError, StoreId};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 

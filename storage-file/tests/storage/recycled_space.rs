@@ -6,7 +6,7 @@ use std::sync::{Mutex, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
-use consensus_api::{Batch, DiskSpace, LogStorage, StorageError, WriteSeq};
+use quorate_consensus_api::{Batch, DiskSpace, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;

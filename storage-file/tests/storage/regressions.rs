@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Entry, EntryKind, Index, LogStorage, LogTime, Op, ProposalId, StorageError, StoreId, WriteSeq,
 };
 use quorate_storage_file::RecoveryMode;

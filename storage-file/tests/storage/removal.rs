@@ -1,6 +1,8 @@
 //! Tests compaction, the removal of segments, and reads across segments.
 
-use consensus_api::{Batch, Entry, Generation, Index, LogReader, LogStorage, NodeId, Op, WriteSeq};
+use quorate_consensus_api::{
+    Batch, Entry, Generation, Index, LogReader, LogStorage, NodeId, Op, WriteSeq,
+};
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::internal::simulated::Faults;
 

@@ -4,8 +4,8 @@ use std::sync::Mutex;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use consensus_api::internal::lock;
-use consensus_api::{Batch, Index, LogStorage};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Batch, Index, LogStorage};
 use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 
@@ -139,9 +139,12 @@ fn vote_survives_segment_with_torn_checkpoint() {
     write(
         &mut log,
         1,
-        [hard_state(7), consensus_api::Op::Put(entry(1, 1, 2000))]
-            .into_iter()
-            .collect(),
+        [
+            hard_state(7),
+            quorate_consensus_api::Op::Put(entry(1, 1, 2000)),
+        ]
+        .into_iter()
+        .collect(),
     );
     write_entries(&mut log, 2..=2, 2000);
     disk.kill();

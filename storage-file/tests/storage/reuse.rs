@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use consensus_api::{Batch, Entry, Index, LogReader, LogStorage, Op, StorageError};
+use quorate_consensus_api::{Batch, Entry, Index, LogReader, LogStorage, Op, StorageError};
 use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 
 use crate::crashes::{Observed, run_incarnation};

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::{Index, LogStorage, Op, Repair};
 use futures::executor::block_on;
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::{Index, LogStorage, Op, Repair};
 use quorate_storage_file::{FileLog, FileLogConfig};
 use tempfile::tempdir;
 

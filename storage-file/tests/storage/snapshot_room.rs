@@ -4,8 +4,8 @@
 use std::fs;
 
 use bytes::Bytes;
-use consensus_api::health::Findings;
-use consensus_api::{DiskSpace, IncomingSnapshot, LogStorage, StoreId, WriteSeq};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{DiskSpace, IncomingSnapshot, LogStorage, StoreId, WriteSeq};
 use quorate_storage_file::{FileLog, FileLogConfig};
 
 use crate::harness::{block_on, entry, open_at, poll, put};

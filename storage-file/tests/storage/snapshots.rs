@@ -1,7 +1,7 @@
 //! Tests snapshot files: they appear atomically, the newest wins, and damage is an error.
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Generation, Index, LogStorage, Membership, NodeId, SnapshotMark, SnapshotReader,
     StorageError,
 };

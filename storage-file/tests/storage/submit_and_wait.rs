@@ -4,7 +4,7 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use consensus_api::{Index, LogStorage, Op, StorageError, WriteSeq};
+use quorate_consensus_api::{Index, LogStorage, Op, StorageError, WriteSeq};
 use quorate_storage_file::internal::faulty::{Failure, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consensus_api::{Identity, LogStorage, Recovered, StorageError, StoreId};
+use quorate_consensus_api::{Identity, LogStorage, Recovered, StorageError, StoreId};
 use quorate_storage_file::disk::Volume;
 use quorate_storage_file::internal::faulty::FaultPlan;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
@@ -55,7 +55,10 @@ fn damaged_log_is_replaced_only_with_quarantine() {
     assert!(aside_files(&disk).is_empty());
     let (mut log, recovered) = open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap();
     assert!(recovered.store != store && recovered.is_substitute);
-    assert_eq!(recovered.outline, consensus_api::LogSummary::default());
+    assert_eq!(
+        recovered.outline,
+        quorate_consensus_api::LogSummary::default()
+    );
     assert!(
         recovered.warnings[0].contains("was set aside"),
         "{:?}",
@@ -69,7 +72,7 @@ fn damaged_log_is_replaced_only_with_quarantine() {
         let (_, again) = open(&disk, with_mode(mode)).unwrap();
         assert_eq!(
             (again.store, again.outline.last()),
-            (recovered.store, consensus_api::Index(1))
+            (recovered.store, quorate_consensus_api::Index(1))
         );
         assert!(again.is_substitute);
     }
@@ -424,7 +427,7 @@ fn log_of_other_node_is_rejected_in_every_recovery_mode() {
         let mut log =
             FileLog::open_in_with_config(disk.folder(DIRECTORY), with_mode(mode)).unwrap();
         let another = Identity {
-            node: consensus_api::NodeId(9),
+            node: quorate_consensus_api::NodeId(9),
             ..identity()
         };
         assert!(matches!(

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{CertificateValidity, Condition, Findings, ProblemKind};
-use consensus_api::{LogTime, TransportError};
+use quorate_consensus_api::health::{CertificateValidity, Condition, Findings, ProblemKind};
+use quorate_consensus_api::{LogTime, TransportError};
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;

@@ -5,8 +5,8 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::lock;
 use futures::FutureExt;
+use quorate_consensus_api::internal::lock;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
 

@@ -6,8 +6,8 @@ use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use consensus_api::{Address, TransportError};
 use futures::FutureExt;
+use quorate_consensus_api::{Address, TransportError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 

@@ -8,8 +8,8 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use consensus_api::internal::ignore_poison;
 use futures::stream::{BoxStream, Stream, StreamExt, empty, poll_fn};
+use quorate_consensus_api::internal::ignore_poison;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{self, error::TrySendError};

@@ -15,9 +15,9 @@
 //! * [`saved`]: decoding of text files in UTF-8, or in UTF-16 with a byte order mark.
 //!
 //! ```
-//! use quorate_credentials::{Secret, Side};
+//! use quorate_net::{Secret, Side};
 //!
-//! # fn main() -> Result<(), consensus_api::TransportError> {
+//! # fn main() -> Result<(), quorate_consensus_api::TransportError> {
 //! let (caller, called) = (Secret::new([7; 32])?, Secret::new([7; 32])?);
 //! let proof = caller.proving_key().proof(Side::Caller, b"hello 1", b"hello 2");
 //! assert!(called.verify(&proof, b"hello 1", b"hello 2").is_some());
@@ -62,11 +62,11 @@ mod tls_failure;
 mod x509;
 
 pub use byte_stream::ByteStream;
-#[doc(inline)]
-pub use consensus_api::internal::printable;
 pub use dialer::{Dialer, SharedDialer, TcpDialer};
 pub use incoming::{Incoming, IncomingSender};
 pub use log_throttle::LogThrottle;
+#[doc(inline)]
+pub use quorate_consensus_api::internal::printable;
 pub use refusal_log::RefusalLog;
 pub use resolver::{Resolver, SystemResolver};
 pub use secret::{Key, PROOF_BYTES, Secret, Side};

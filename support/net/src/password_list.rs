@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io, iter};
 
-use consensus_api::internal::lock;
 use hmac::digest::CtOutput;
 use hmac::{Hmac, KeyInit, Mac};
+use quorate_consensus_api::internal::lock;
 use sha2::Sha256;
 
 use crate::secret_file::{SecretFile, printable_path};

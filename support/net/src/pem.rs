@@ -1,7 +1,7 @@
 //! Reads certificates and private keys in PEM or DER format.
 
-use consensus_api::TransportError;
 use encoding_rs::UTF_8;
+use quorate_consensus_api::TransportError;
 use tokio_rustls::rustls::pki_types::pem::{Error, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::ParsedCertificate;

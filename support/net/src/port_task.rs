@@ -4,9 +4,9 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::Poll;
 
-use consensus_api::internal::lock;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorate_consensus_api::internal::lock;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard};
 
-use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::internal::lock;
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::internal::lock;
 
 use crate::LogThrottle;
 

@@ -8,8 +8,8 @@ use std::sync::{Mutex, MutexGuard};
 use std::thread;
 
 use async_trait::async_trait;
-use consensus_api::Address;
-use consensus_api::internal::lock;
+use quorate_consensus_api::Address;
+use quorate_consensus_api::internal::lock;
 use tokio::sync::oneshot;
 
 /// Resolves the addresses of peers. The default uses the system resolver (DNS and the hosts file)

@@ -4,9 +4,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use consensus_api::TransportError;
-use consensus_api::internal::lock;
 use hmac::{Hmac, KeyInit, Mac};
+use quorate_consensus_api::TransportError;
+use quorate_consensus_api::internal::lock;
 use sha2::{Digest, Sha256};
 
 use crate::secret_file::{SecretFile, Secrets, printable_path};

@@ -3,8 +3,8 @@
 //!
 //! No signature is verified here.
 
-use consensus_api::LogTime;
 use jiff::Timestamp;
+use quorate_consensus_api::LogTime;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::nom::Parser;
 use x509_parser::prelude::{ASN1Time, X509Certificate, X509CertificateParser};

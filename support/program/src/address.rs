@@ -3,7 +3,7 @@
 //! The prefixes `tcp://` and `http://` are ignored. `https://` is rejected, because it would
 //! promise encryption that only a flag enables.
 
-use consensus_api::Address;
+use quorate_consensus_api::Address;
 
 /// Parses an address to listen on. A port alone, such as `7000`, `:7000` or `*:7000`, means all
 /// IPv4 interfaces.

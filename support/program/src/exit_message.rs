@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::io::{self, Write};
 
-use consensus_api::internal::Explanation;
+use quorate_consensus_api::internal::Explanation;
 
 use crate::logging::LogFormat;
 use crate::printable;
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn remedy_has_its_own_line() {
-        let message = exit_message("kv", consensus_api::Error::StorageFull.into());
+        let message = exit_message("kv", quorate_consensus_api::Error::StorageFull.into());
         assert_eq!(
             message,
             "kv: the disk is full; it did not happen\nkv: remedy: make room and try again\n"

@@ -60,8 +60,8 @@ mod tests;
 #[cfg(feature = "usage")]
 pub mod usage;
 
-#[doc(inline)]
-pub use consensus_api::internal::{Explain, Explanation, printable};
 pub use exit_message::{print_error, report_error};
 pub use id::node_id;
 pub use logging::{LogFormat, LogOptions, Logging};
+#[doc(inline)]
+pub use quorate_consensus_api::internal::{Explain, Explanation, printable};

@@ -1,6 +1,6 @@
 //! [`Termination`]: the signals that stop a program, and the signal that reloads its files.
 
-use consensus_api::internal::Explanation;
+use quorate_consensus_api::internal::Explanation;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The handlers of SIGINT (Ctrl-C) and SIGTERM.

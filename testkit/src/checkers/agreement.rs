@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Index, NodeId};
+use quorate_consensus_api::{Index, NodeId};
 
 use super::{Checked, Fingerprint, require};
 

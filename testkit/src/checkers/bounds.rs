@@ -1,6 +1,6 @@
 //! Bounded memory: caches and queues stay within their budgets under all faults.
 
-use consensus_api::{Engine, EngineStatus, Index, LogSummary};
+use quorate_consensus_api::{Engine, EngineStatus, Index, LogSummary};
 
 use super::{Checked, require};
 use crate::cluster::Member;
@@ -64,7 +64,7 @@ fn has_unwritten_entries(
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Entry, Generation, Membership, NodeId, Op, Role, SnapshotMark};
+    use quorate_consensus_api::{Entry, Generation, Membership, NodeId, Op, Role, SnapshotMark};
 
     use super::*;
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{Engine, EntryKind, Generation, Index, Membership, NodeId};
+use quorate_consensus_api::{Engine, EntryKind, Generation, Index, Membership, NodeId};
 
 use super::memberships::decides;
 use super::{Checked, Fingerprint, require};

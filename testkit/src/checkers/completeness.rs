@@ -4,7 +4,7 @@
 //!
 //! A *round* is the number of a term or a ballot.
 
-use consensus_api::{EngineStatus, Entry, Generation, Index, NodeId, Role};
+use quorate_consensus_api::{EngineStatus, Entry, Generation, Index, NodeId, Role};
 
 use super::{Checked, require};
 

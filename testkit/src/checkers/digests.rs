@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::Index;
+use quorate_consensus_api::Index;
 
 use super::{Checked, require};
 use crate::cluster::Ledger;

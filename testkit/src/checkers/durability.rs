@@ -1,7 +1,7 @@
 //! Durability: a write is acknowledged only once it is on the disks of a quorum. An entry is
 //! applied only once it is on the node's own disk.
 
-use consensus_api::{Engine, Index};
+use quorate_consensus_api::{Engine, Index};
 
 use super::memberships::Memberships;
 use super::{Checked, Fingerprint, require};

@@ -5,7 +5,7 @@
 //! A *round* is the number of a term or a ballot. A log with *holes* may lack entries below its
 //! last entry, as in Paxos.
 
-use consensus_api::{Engine, PeerProgress, Role};
+use quorate_consensus_api::{Engine, PeerProgress, Role};
 
 use super::memberships::Memberships;
 use super::{Checked, require};
@@ -106,7 +106,7 @@ fn acknowledged_is_durable<E: Engine>(
     let covered = summary
         .snapshot
         .as_ref()
-        .map_or(consensus_api::Index::ZERO, |mark| mark.index);
+        .map_or(quorate_consensus_api::Index::ZERO, |mark| mark.index);
     let leader = members[at].id;
     let matched = progress.matched;
     let last = summary.last();

@@ -2,7 +2,7 @@
 //!
 //! A parameter `at` is a node's position in `members`.
 
-use consensus_api::Engine;
+use quorate_consensus_api::Engine;
 
 use crate::cluster::Member;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{EngineStatus, Generation, NodeId, Role};
+use quorate_consensus_api::{EngineStatus, Generation, NodeId, Role};
 
 use super::{Checked, violated};
 

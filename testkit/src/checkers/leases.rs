@@ -4,7 +4,7 @@
 //!
 //! A *generation* is a term or a ballot: a *round* number and a node.
 
-use consensus_api::{Effects, Engine, Event, Generation, ReadId, Role, Time};
+use quorate_consensus_api::{Effects, Engine, Event, Generation, ReadId, Role, Time};
 
 use super::require;
 use crate::cluster::{Member, Violation};

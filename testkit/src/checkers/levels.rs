@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::Time;
-use node::ReadLevel;
+use quorate_consensus_api::Time;
+use quorate_node::ReadLevel;
 
 use super::{Checked, require};
 use crate::cluster::{

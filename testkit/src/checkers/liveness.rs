@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use node::NodeConfig;
+use quorate_node::NodeConfig;
 
 /// The name of the property.
 pub(crate) const PROPERTY: &str = "with a healthy majority, requests succeed in time";

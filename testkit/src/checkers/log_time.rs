@@ -2,7 +2,7 @@
 //!
 //! *Log time* is the timestamp of an entry, which is equal on all nodes.
 
-use consensus_api::{Engine, LogTime, Time};
+use quorate_consensus_api::{Engine, LogTime, Time};
 
 use super::require;
 use crate::cluster::{Member, Violation};

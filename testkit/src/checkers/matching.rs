@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Engine, Generation, Index, NodeId, Run};
+use quorate_consensus_api::{Engine, Generation, Index, NodeId, Run};
 
 use super::{Checked, Fingerprint, require};
 use crate::cluster::{Image, Member, fingerprint};
@@ -70,7 +70,7 @@ impl Matching {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use consensus_api::{Batch, Entry, EntryKind, LogTime, Op, ProposalId};
+    use quorate_consensus_api::{Batch, Entry, EntryKind, LogTime, Op, ProposalId};
 
     use super::*;
 

@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, EngineStatus, Entry, EntryKind, Index, Membership, NodeId, Role, SnapshotMark, quorum,
 };
-use node::AdminRequest;
+use quorate_node::AdminRequest;
 
 use super::{Checked, require, violated};
 use crate::cluster::{AdminRequests, Member};
@@ -344,13 +344,13 @@ mod tests {
     }
 
     fn written(index: u64, membership: &Membership) -> Entry {
-        let proposal = consensus_api::ProposalId::default();
+        let proposal = quorate_consensus_api::ProposalId::default();
         let body = membership.encode();
         let mut entry = Entry::new(
             EntryKind::Membership,
             0,
             proposal,
-            consensus_api::LogTime::ZERO,
+            quorate_consensus_api::LogTime::ZERO,
             body,
         );
         entry.index = Index(index);

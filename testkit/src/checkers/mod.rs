@@ -30,8 +30,10 @@ mod transfers;
 mod wiped_members;
 
 use bytes::Bytes;
-use consensus_api::{Engine, EngineStatus, Entry, Error, Index, Membership, SnapshotMark, Time};
-use node::SessionAnswer;
+use quorate_consensus_api::{
+    Engine, EngineStatus, Entry, Error, Index, Membership, SnapshotMark, Time,
+};
+use quorate_node::SessionAnswer;
 
 use crate::cluster::{
     AdminRequestRecord, AdminRequests, History, Member, SessionRequest, SessionRequests, Violation,

@@ -3,7 +3,7 @@
 //!
 //! A *round* is the number of a term or a ballot. An *incarnation* is one run of a node's process.
 
-use consensus_api::{Engine, Index};
+use quorate_consensus_api::{Engine, Index};
 
 use super::{Checked, require};
 use crate::cluster::Member;

@@ -5,8 +5,8 @@
 //! machine, which records the position of each command.
 
 use bytes::Bytes;
-use consensus_api::{Error, Payload, StateMachine};
-use node::SessionAnswer;
+use quorate_consensus_api::{Error, Payload, StateMachine};
+use quorate_node::SessionAnswer;
 
 use super::{Checked, require, violated};
 use crate::cluster::{IN_SESSION, Ledger, SessionRequest, SessionRequests};

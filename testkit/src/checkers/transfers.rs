@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{EngineStatus, Generation, Role};
-use node::AdminRequest;
+use quorate_consensus_api::{EngineStatus, Generation, Role};
+use quorate_node::AdminRequest;
 
 use super::{Checked, require};
 use crate::cluster::AdminRequestRecord;

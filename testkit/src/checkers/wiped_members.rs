@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{Engine, NodeId, Role};
+use quorate_consensus_api::{Engine, NodeId, Role};
 
 use super::{Checked, require};
 use crate::cluster::Member;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Error, Generation, NodeId};
-use node::AdminRequest;
+use quorate_consensus_api::{Error, Generation, NodeId};
+use quorate_node::AdminRequest;
 
 /// All admin requests, by ticket.
 #[derive(Clone, Debug, Default)]

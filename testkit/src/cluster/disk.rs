@@ -12,7 +12,7 @@ use std::fmt;
 use std::ops::Range;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Entry, Identity, Index, LogSummary, Recovered, SnapshotMark, StorageError, StoreId,
     WriteSeq,
 };

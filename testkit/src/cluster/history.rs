@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Error, NodeId, Time};
-use node::ReadLevel;
+use quorate_consensus_api::{Error, NodeId, Time};
+use quorate_node::ReadLevel;
 
 use super::machine::KEYS;
 use super::member::{Answer, OpId};

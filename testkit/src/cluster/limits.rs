@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, Time};
+use quorate_consensus_api::{NodeId, Time};
 
 use crate::kernel::disk::DiskSize;
 

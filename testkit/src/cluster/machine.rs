@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
+use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use super::sessions::IN_SESSION;

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, SNAPSHOT_CHUNK_BYTES_MAX,
     SnapshotMark, SnapshotStorage, StorageError, WriteSeq,
 };

@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, DiskSpace, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary,
     LogTime, Membership, NodeId, SnapshotMark, StateMachine, StoreId, Time,
 };
-use node::NodeConfig;
-use node::low_level::{Applier, ApplyWork, Replica, ReplicaSetup};
+use quorate_node::NodeConfig;
+use quorate_node::low_level::{Applier, ApplyWork, Replica, ReplicaSetup};
 
 use super::disk::{Disk, StartFailure};
 use super::limits::Limits;
@@ -268,7 +268,7 @@ impl<E: Engine> Member<E> {
     }
 
     fn recovered(&self, summary: &LogSummary) -> Option<E> {
-        let setup = consensus_api::Setup {
+        let setup = quorate_consensus_api::Setup {
             node: self.id,
             founders: self.initial_members.clone(),
             now: Time::ZERO,
@@ -277,7 +277,7 @@ impl<E: Engine> Member<E> {
             flow: self.config.flow(),
             options: self.engine.clone(),
         };
-        E::recover(setup, &node::internal::outline_of_engine(summary)?).ok()
+        E::recover(setup, &quorate_node::internal::outline_of_engine(summary)?).ok()
     }
 
     /// Returns the id of the node's disk, while the node is running.

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::SessionId;
+use quorate_consensus_api::SessionId;
 
 /// The bit that marks the tickets and the commands of clients with sessions.
 pub(crate) const IN_SESSION: u64 = 1 << 63;

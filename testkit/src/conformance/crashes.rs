@@ -3,7 +3,7 @@
 
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
+use quorate_consensus_api::{Batch, LogStorage, StorageError, WriteSeq};
 
 use super::driven_log::DrivenLog;
 use super::log_storage::{ATOMIC, DURABLE, POISONED, check_prefix_of_batches};
@@ -26,11 +26,11 @@ const OPERATIONS_MAX: u64 = 20_000;
 /// * With `None`, the power is back, all unsynced data is lost, and the disk works.
 ///
 /// ```
-/// # use consensus_api::{LogStorage, StorageError};
+/// # use quorate_consensus_api::{LogStorage, StorageError};
 /// # struct MyDisk;
 /// # impl MyDisk { fn new() -> Self { Self } fn power_is_back(&self) {} fn power_fails_at(&self, n: u64) {} }
 /// # struct MyLog;
-/// # impl MyLog { fn on(_: &MyDisk) -> Result<node::MemoryLog, StorageError> { Err(StorageError::Poisoned) } }
+/// # impl MyLog { fn on(_: &MyDisk) -> Result<quorate_node::MemoryLog, StorageError> { Err(StorageError::Poisoned) } }
 /// # fn in_your_test() {
 /// quorate_testkit::conformance::crashing_log_storage(|| {
 ///     let disk = MyDisk::new();

@@ -13,10 +13,10 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consensus_api::internal::database::Records;
-use consensus_api::{Entry, EntryKind, Failure, Index};
-use node::low_level::Applier;
-use node::{DiskError, DiskStateMachine, OnDisk};
+use quorate_consensus_api::internal::database::Records;
+use quorate_consensus_api::{Entry, EntryKind, Failure, Index};
+use quorate_node::low_level::Applier;
+use quorate_node::{DiskError, DiskStateMachine, OnDisk};
 use tempfile::TempDir;
 
 use super::script::{Script, Subject};

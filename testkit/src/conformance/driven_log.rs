@@ -6,7 +6,9 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
-use consensus_api::{Batch, Entry, Index, LogReader, LogStorage, LogSummary, StoreId, WriteSeq};
+use quorate_consensus_api::{
+    Batch, Entry, Index, LogReader, LogStorage, LogSummary, StoreId, WriteSeq,
+};
 
 use super::log_storage::ORDERED;
 use super::waiting::{wait, wait_up_to};
@@ -124,7 +126,7 @@ impl<S: LogStorage> DrivenLog<S> {
     /// Submits one batch of these operations, and applies them to `model`.
     pub(crate) fn write(
         &mut self,
-        ops: impl IntoIterator<Item = consensus_api::Op>,
+        ops: impl IntoIterator<Item = quorate_consensus_api::Op>,
         model: &mut Model,
     ) -> Result<WriteSeq, Broken> {
         let batch: Batch = ops.into_iter().collect();

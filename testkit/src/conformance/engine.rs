@@ -5,7 +5,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Effects, Engine, Event, Index, LogSummary, Membership, NodeId, Outcome, ProposalId, Refusal,
     Role, Setup, Time, Timing,
 };
@@ -133,14 +133,14 @@ fn recover<E: Engine>(
     node: NodeId,
     summary: &LogSummary,
     options: &E::Options,
-) -> Result<E, consensus_api::StartError> {
+) -> Result<E, quorate_consensus_api::StartError> {
     let setup = Setup {
         node,
         founders: Membership::of_voters((1..=3).map(NodeId)).expect("a few members"),
         now: Time(1_000_000_000),
         seed: node.0,
         timing: Timing::default(),
-        flow: consensus_api::FlowLimits::default(),
+        flow: quorate_consensus_api::FlowLimits::default(),
         options: options.clone(),
     };
     E::recover(setup, summary)
@@ -293,7 +293,7 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     })?;
     let proposal = |sequence| ProposalId {
         node,
-        incarnation: consensus_api::Incarnation(1),
+        incarnation: quorate_consensus_api::Incarnation(1),
         sequence,
     };
     let transfer = Event::TransferLeadership {

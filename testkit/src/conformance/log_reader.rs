@@ -1,4 +1,4 @@
-//! Checks for the guarantees of [`LogReader`](consensus_api::LogReader), one function each.
+//! Checks for the guarantees of [`LogReader`](quorate_consensus_api::LogReader), one function each.
 //!
 //! Each function takes `fresh`, which creates a new, empty location and returns a function that
 //! opens the log there.
@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use consensus_api::{Batch, Entry, Index, LogStorage, Op};
+use quorate_consensus_api::{Batch, Entry, Index, LogStorage, Op};
 
 use super::Broken;
 use super::driven_log::{DrivenLog, read};

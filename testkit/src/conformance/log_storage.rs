@@ -8,7 +8,7 @@
 //! commit index. A *store ID* is the random number that identifies a log, and so its disk.
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, ClusterName, EngineName, Identity, Incarnation, Index, LogStorage, LogSummary, NodeId,
     Op,
 };

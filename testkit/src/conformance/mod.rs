@@ -3,7 +3,7 @@
 //!
 //! ```
 //! use quorate_testkit::conformance;
-//! use node::{LocalNetwork, MemoryLog};
+//! use quorate_node::{LocalNetwork, MemoryLog};
 //!
 //! // A durable log. The closure creates a new location, and returns a function that opens the log there, any number of times:
 //! //     conformance::log_storage(|| {
@@ -51,7 +51,7 @@
 //! visible while the machine runs. If you have a simulated disk that can lose unsynced data,
 //! [`crashing_log_storage`] cuts its power at every single operation. No suite can corrupt your
 //! files, so test [`LogStorage`] guarantee 4 and
-//! [`SnapshotStorage`](consensus_api::SnapshotStorage) guarantee 3 yourself.
+//! [`SnapshotStorage`](quorate_consensus_api::SnapshotStorage) guarantee 3 yourself.
 //!
 //! The suites need no runtime. They poll with a waker, and time out after [10
 //! seconds](waiting::TIMEOUT). A backend that does not wake its caller therefore fails too.
@@ -73,8 +73,8 @@ mod workload;
 use std::fmt;
 use std::path::Path;
 
-use consensus_api::{Engine, LogStorage, StateMachine, Transport};
-use node::{DiskError, DiskStateMachine};
+use quorate_consensus_api::{Engine, LogStorage, StateMachine, Transport};
+use quorate_node::{DiskError, DiskStateMachine};
 
 pub use crate::model::Model;
 pub use crashes::{crashes, crashing_log_storage};

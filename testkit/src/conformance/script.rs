@@ -8,13 +8,13 @@ use std::fmt::Display;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterId, Commands, Entry, EntryKind, Failure, Generation, Index, LogTime, Membership, NodeId,
     Payload, ProposalId, StateMachine,
 };
-use node::ClusterVersion;
-use node::internal::ClusterVersionInternals;
-use node::low_level::{Applier, PointInTime, Reply};
+use quorate_node::ClusterVersion;
+use quorate_node::internal::ClusterVersionInternals;
+use quorate_node::low_level::{Applier, PointInTime, Reply};
 
 use super::{Broken, require};
 use crate::encodings::{encode, is_same_payload};
@@ -43,7 +43,7 @@ pub(super) fn attempt<T>(
     what: impl Display,
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Broken> {
-    let result = node::internal::caught(work)
+    let result = quorate_node::internal::caught(work)
         .unwrap_or_else(|panic| Err(Failure(format!("the state machine panicked: {panic}"))));
     result.map_err(|failure| Broken::new(promise, format!("{what}: {failure}")))
 }

@@ -6,7 +6,7 @@
 //! A snapshot's *mark* is its last index, with the term and the membership at that index.
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     IncomingSnapshot, LogStorage, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError, StoreId,
 };

@@ -10,8 +10,8 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use consensus_api::{Failure, Snapshot, StateMachine};
-use node::low_level::Applier;
+use quorate_consensus_api::{Failure, Snapshot, StateMachine};
+use quorate_node::low_level::Applier;
 
 use super::Broken;
 use super::script::{Script, Subject};

@@ -9,7 +9,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ClusterName, EngineName, Frame, Identity, Lane, NodeId, SendError, Transport};
+use quorate_consensus_api::{
+    ClusterName, EngineName, Frame, Identity, Lane, NodeId, SendError, Transport,
+};
 
 use super::trio::{Trio, frame};
 use super::waiting::TIMEOUT;

@@ -5,7 +5,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportEvent};
+use quorate_consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportEvent};
 
 use super::waiting::{TIMEOUT, Ticker};
 use super::{Broken, require};

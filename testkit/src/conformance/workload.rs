@@ -5,7 +5,7 @@
 //! term and the membership at that index. The *watermark* is a stored hint of the commit index.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation,
     Index, LogTime, Membership, NodeId, Op, ProposalId, SnapshotMark, StoreId,
 };

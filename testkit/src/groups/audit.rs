@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
 use std::task::{Context, Poll};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Clock, DiskSpace, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval,
     LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, StoreId, Timer,
     WriteSeq,

@@ -7,8 +7,8 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use consensus_api::{Engine, Error, GroupId};
-use node::ReadLevel;
+use quorate_consensus_api::{Engine, Error, GroupId};
+use quorate_node::ReadLevel;
 
 use super::history::Outcome;
 use super::property::Property;

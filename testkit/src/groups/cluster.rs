@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::{Engine, Error, GroupId, Index, NodeId, Role};
-use node::{ReadLevel, Status};
+use quorate_consensus_api::{Engine, Error, GroupId, Index, NodeId, Role};
+use quorate_node::{ReadLevel, Status};
 
 use super::audit::{Auditor, LogModels};
 use super::leadership::Leadership;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::Capabilities;
+use quorate_consensus_api::Capabilities;
 
 use crate::kernel::coverage::missing;
 

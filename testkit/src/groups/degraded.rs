@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Error, GroupId, NodeId};
+use quorate_consensus_api::{Engine, Error, GroupId, NodeId};
 
 use super::cluster::Cluster;
 use super::nemesis::{Failed, Report};

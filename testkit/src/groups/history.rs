@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use super::property::Property;
 use crate::cluster::{KEYS, Ledger};

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{Capabilities, Generation, NodeId, Role};
+use quorate_consensus_api::{Capabilities, Generation, NodeId, Role};
 
 use super::property::Property;
 use super::view::{ActiveFaults, MemberHealth, ReplicaView, View};

@@ -3,7 +3,7 @@
 
 use std::io::Read;
 
-use consensus_api::{ApplyContext, Failure, GroupId, NodeId, StateMachine};
+use quorate_consensus_api::{ApplyContext, Failure, GroupId, NodeId, StateMachine};
 
 use super::audit::LogModels;
 use super::property::Property;

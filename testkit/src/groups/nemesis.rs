@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupId};
-use node::ReadLevel;
+use quorate_consensus_api::{Engine, GroupId};
+use quorate_node::ReadLevel;
 
 use super::cluster::Cluster;
 use super::plan::Plan;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Error, GroupId, NodeId};
+use quorate_consensus_api::{Engine, Error, GroupId, NodeId};
 
 use super::clients::no_replica_error;
 use super::cluster::Cluster;

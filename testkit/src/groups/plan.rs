@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId};
-use node::{HostConfig, NodeConfig};
+use quorate_consensus_api::{GroupId, NodeId};
+use quorate_node::{HostConfig, NodeConfig};
 
 use super::property::Property;
 use crate::Random;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupId, NodeId, Role};
+use quorate_consensus_api::{Engine, GroupId, NodeId, Role};
 
 use super::cluster::Cluster;
 use super::property::Property;

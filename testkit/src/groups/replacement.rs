@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Error, GroupId, NodeId, StoreId};
+use quorate_consensus_api::{Engine, Error, GroupId, NodeId, StoreId};
 
 use super::clients::no_replica_error;
 use super::service::Service;

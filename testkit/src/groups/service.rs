@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupId, GroupProblem, GroupStorage, StartError};
-use node::{Host, HostConfig, Node, NodeConfig, Status};
+use quorate_consensus_api::{Engine, GroupId, GroupProblem, GroupStorage, StartError};
+use quorate_node::{Host, HostConfig, Node, NodeConfig, Status};
 use tokio::sync::watch;
 
 use super::audit::{Audited, Auditor};

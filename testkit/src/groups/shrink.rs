@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::GroupId;
+use quorate_consensus_api::GroupId;
 
 use super::nemesis::Failed;
 use super::plan::Plan;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId, StoreId};
+use quorate_consensus_api::{GroupId, NodeId, StoreId};
 
 use super::history::History;
 use super::plan::Plan;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::{Generation, Index, NodeId, Role};
-use node::Status;
+use quorate_consensus_api::{Generation, Index, NodeId, Role};
+use quorate_node::Status;
 
 /// The observable state of a replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

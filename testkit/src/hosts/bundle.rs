@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use bytes::Buf;
-use consensus_api::{Frame, Generation, GroupId, Index, Message};
+use quorate_consensus_api::{Frame, Generation, GroupId, Index, Message};
 
 /// The first byte of a bundle's head.
 const BUNDLE: u8 = 19;
@@ -26,7 +26,7 @@ pub(super) fn groups(frame: &Frame) -> Vec<GroupId> {
 /// Describes a frame of a host for a recording: the groups of a bundle, or the message of group 0.
 pub(crate) fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Index>>) {
     let Some(addresses) = addresses(&frame) else {
-        return node::low_level::describe::<M>(frame);
+        return quorate_node::low_level::describe::<M>(frame);
     };
     let groups: BTreeSet<u32> = addresses.iter().map(|(group, _)| group.0).collect();
     (

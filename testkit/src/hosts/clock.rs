@@ -4,7 +4,7 @@ use std::fmt;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
+use quorate_consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
 use super::executor::PollState;
 use super::scheduler::{Event, Scheduler};

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use consensus_api::{GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError};
+use quorate_consensus_api::{
+    GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError,
+};
 
 use super::process::{DiskState, Process};
 use super::scheduler::Event;

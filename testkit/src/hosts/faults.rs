@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use super::clock::WallClock;
 use super::machine::{End, PendingCrash};

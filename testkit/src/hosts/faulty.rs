@@ -3,7 +3,7 @@
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, DiskSpace, Frame, GroupId, GroupStorage, Identity, Lane, LogRemoval, LogStorage, NodeId,
     Recovered, RecoveredGroups, SendError, SnapshotStorage, StorageError, Transport,
     TransportError, TransportEvent, WriteSeq,

@@ -1,7 +1,7 @@
 //! [`Health`]: queries for the active faults. A liveness checker may expect progress only where no
 //! fault is active.
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use super::simulation::Simulation;
 

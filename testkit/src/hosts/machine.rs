@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use consensus_api::StorageError;
+use quorate_consensus_api::StorageError;
 
 use super::clock::WallClock;
 use super::disk::{Disk, SlowStorage};

@@ -8,7 +8,7 @@ use std::fmt;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent,
 };
 

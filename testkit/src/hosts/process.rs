@@ -8,9 +8,9 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use consensus_api::{Clock, NodeId};
-use node::internal::HostBuilderInternals;
-use node::{Host, HostBuilder};
+use quorate_consensus_api::{Clock, NodeId};
+use quorate_node::internal::HostBuilderInternals;
+use quorate_node::{Host, HostBuilder};
 
 use super::clock::SimulatedClock;
 use super::scheduler::Scheduler;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::{Frame, GroupId, NodeId};
+use quorate_consensus_api::{Frame, GroupId, NodeId};
 
 use super::bundle;
 use super::process::Process;

@@ -78,7 +78,7 @@ pub trait Scenario: Sized {
     /// # Errors
     /// The message of a failed check or of another panic.
     fn run(&mut self, script: impl FnOnce(&mut Self)) -> Result<u64, String> {
-        node::internal::caught(|| script(self))?;
+        quorate_node::internal::caught(|| script(self))?;
         Ok(self.simulation().digest())
     }
 }

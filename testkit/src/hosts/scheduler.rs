@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::task::Waker;
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use super::setup::Setup;
 use crate::kernel::journal::Journal;

@@ -31,7 +31,7 @@ pub struct Setup {
     /// Maximum skew of a wall clock without a fault. The skew also stays within `wall_bound`.
     pub wall_skew_max: Duration,
     /// The error bound that wall clocks report in
-    /// [`Clock::wall_bound`](consensus_api::Clock::wall_bound).
+    /// [`Clock::wall_bound`](quorate_consensus_api::Clock::wall_bound).
     pub wall_bound: Option<Duration>,
     /// Maximum duration of a random fault.
     pub fault_duration_max: Duration,

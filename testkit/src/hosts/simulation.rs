@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 use tokio::task::JoinHandle;
 
 use super::clock::SimulatedClock;

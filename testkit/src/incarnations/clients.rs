@@ -3,8 +3,8 @@
 //! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use bytes::BytesMut;
-use consensus_api::{ChangeCursor, ChangePosition, Error, Payload, SessionId, SessionOp};
-use node::{ChangeError, SessionAnswer};
+use quorate_consensus_api::{ChangeCursor, ChangePosition, Error, Payload, SessionId, SessionOp};
+use quorate_node::{ChangeError, SessionAnswer};
 
 use super::Property;
 use super::service::Replica;

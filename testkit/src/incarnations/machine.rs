@@ -4,7 +4,7 @@
 
 use std::io::Read;
 
-use consensus_api::{
+use quorate_consensus_api::{
     ApplyContext, ChangePosition, Failure, NodeId, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};

@@ -25,7 +25,7 @@ mod world;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use consensus_api::Engine;
+use quorate_consensus_api::Engine;
 
 use crate::hosts::{Disk, Scenario};
 use scenario::Incarnations;

@@ -3,7 +3,7 @@
 //!
 //! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use super::clients::Client;
 use super::history::History;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId};
-use node::NodeConfig;
+use quorate_consensus_api::{Engine, NodeId};
+use quorate_node::NodeConfig;
 
 use super::service::{Replica, Slot, boot};
 use super::world::World;

@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupProblem, GroupStorage, Incompatibility, StartError, StopCause};
-use node::{Host, Node, NodeConfig};
+use quorate_consensus_api::{
+    Engine, GroupProblem, GroupStorage, Incompatibility, StartError, StopCause,
+};
+use quorate_node::{Host, Node, NodeConfig};
 
 use super::Property;
 use super::machine::{Machine, Values};

@@ -5,12 +5,12 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, ClusterName, EngineName, Generation, GroupStorage, Identity, Incarnation, LogStorage,
     Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StorageError, StoreId,
     WriteSeq,
 };
-use node::low_level::Applier;
+use quorate_node::low_level::Applier;
 
 use super::machine::Values;
 use super::world::{Backup, CLUSTER, GROUP};

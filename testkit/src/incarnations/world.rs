@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Index, NodeId, SessionId};
+use quorate_consensus_api::{GroupId, Index, NodeId, SessionId};
 
 use super::Property;
 use super::clients::{Client, Consumer};

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use consensus_api::Lane;
+use quorate_consensus_api::Lane;
 
 /// The rate of one direction between two nodes, and the backlog of each connection.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +46,6 @@ impl Bandwidth {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Route {
     Lane(Lane),
-    /// The path of [`send_large`](consensus_api::Transport::send_large).
+    /// The path of [`send_large`](quorate_consensus_api::Transport::send_large).
     LargePath,
 }

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use consensus_api::{Batch, DiskSpace, WriteSeq};
+use quorate_consensus_api::{Batch, DiskSpace, WriteSeq};
 
 use super::delay::Resolution;
 use super::image::Image;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use consensus_api::{Batch, Entry, Index, LogSummary};
+use quorate_consensus_api::{Batch, Entry, Index, LogSummary};
 
 use crate::model::Model;
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
-use consensus_api::{Frame, Index, NodeId, Time};
+use quorate_consensus_api::{Frame, Index, NodeId, Time};
 
 use crate::recording::{Event, Kind, Recording};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use consensus_api::{Frame, Lane, NodeId};
+use quorate_consensus_api::{Frame, Lane, NodeId};
 
 use super::bandwidth::{Bandwidth, Route};
 use super::delay::{Resolution, skewed};

@@ -1,6 +1,6 @@
 //! Random network partitions. Each function returns the links to cut.
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use crate::Random;
 

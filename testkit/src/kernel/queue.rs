@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::Time;
+use quorate_consensus_api::Time;
 
 /// The due time and the sequence number of a scheduled event. Events with the same due time run in
 /// the order of scheduling.

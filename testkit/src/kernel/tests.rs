@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Frame, Lane, NodeId};
+use quorate_consensus_api::{Frame, Lane, NodeId};
 
 use super::bandwidth::{Bandwidth, Route};
 use super::journal::Journal;

@@ -2,7 +2,7 @@
 //!
 //! A *bare* engine is the consensus protocol alone, without a node around it.
 
-use consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
+use quorate_consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 
 use crate::kernel::disk::Writes;
 use crate::kernel::image::Image;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use consensus_api::Engine;
+use quorate_consensus_api::Engine;
 
 use super::network::STEP;
 use super::{Cluster, timing, voters};

@@ -20,7 +20,7 @@ mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Effects, Engine, Entry, EntryKind, Event, FlowLimits, Generation, Index, Membership, NodeId,
     Outcome, ProposalId, ReadId, Refusal, Setup, SnapshotMark, StartError, Time, Timing, WriteSeq,
 };

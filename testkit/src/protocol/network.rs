@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use consensus_api::{Engine, Event, Message, NodeId, ProposalId, Role, Time};
+use quorate_consensus_api::{Engine, Event, Message, NodeId, ProposalId, Role, Time};
 
 use super::{Cluster, Packet, timing};
 

@@ -3,7 +3,7 @@
 //! A *generation* is a term or a ballot: a *round* number and a node.
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Entry, EntryKind, Event, Generation, Incarnation, Index, LogTime, Membership, NodeId,
     Outcome, PeerProgress, ProposalId, ReadId, Refusal, Role, SnapshotMark,
 };

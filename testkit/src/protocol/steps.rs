@@ -3,7 +3,7 @@
 //! A *generation* is a term or a ballot: a *round* number and a node. A log with *holes* may lack
 //! entries below its last entry, as in Paxos.
 
-use consensus_api::{
+use quorate_consensus_api::{
     After, Batch, Engine, Entry, Event, Generation, Index, NodeId, Op, Outgoing, Sent,
 };
 

@@ -1,6 +1,6 @@
 //! [`Event`]: one event of a node, of a link between two nodes, or of the network.
 
-use consensus_api::{EngineStatus, NodeId, Time};
+use quorate_consensus_api::{EngineStatus, NodeId, Time};
 use serde::Serialize;
 
 /// One event in a recording.

@@ -1,6 +1,6 @@
 //! Tests of the retention and the JSON format of recordings.
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 use serde_json::{Value, json};
 
 use super::*;

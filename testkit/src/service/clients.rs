@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Error, Index, Payload, SessionId, SessionOp, StateMachine};
 use futures::future::join_all;
-use node::{ReadLevel, SessionAnswer};
+use quorate_consensus_api::{Error, Index, Payload, SessionId, SessionOp, StateMachine};
+use quorate_node::{ReadLevel, SessionAnswer};
 
 use super::history::Source;
 use super::member::Member;

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, Recovered, RecoveredGroups,
     SnapshotStorage, StorageError, StoreId, WriteSeq,
 };
-use node::{MemoryLog, MemoryReader, SharedMemoryLog};
+use quorate_node::{MemoryLog, MemoryReader, SharedMemoryLog};
 use tempfile::TempDir;
 
 use crate::Random;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug, Display};
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     ApplyContext, ChangePosition, Incompatibility, LogTime, NodeId, StartError, StateMachine,
     StopCause,
 };
@@ -297,7 +297,7 @@ fn incompatibility_in<'a>(
         return Some(cause);
     }
     match error.downcast_ref() {
-        Some(consensus_api::Error::Stopped {
+        Some(quorate_consensus_api::Error::Stopped {
             cause: StopCause::Incompatible(cause),
         }) => Some(cause),
         _ => None,

@@ -7,10 +7,10 @@ use std::ops::Range;
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{ChangePosition, LogTime, NodeId, StateMachine};
 use futures::FutureExt;
 use futures::future::join_all;
-use node::{ChangeError, Node, ReadLevel};
+use quorate_consensus_api::{ChangePosition, LogTime, NodeId, StateMachine};
+use quorate_node::{ChangeError, Node, ReadLevel};
 
 use super::clients::Clients;
 use super::history::History;

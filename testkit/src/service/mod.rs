@@ -2,7 +2,7 @@
 //! replicas.
 //!
 //! ```
-//! use consensus_api::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
+//! use quorate_consensus_api::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
 //! use quorate_testkit::service::Service;
 //!
 //! #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -83,8 +83,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use consensus_api::{Engine, NodeId, SerdePayload, StateMachine};
-use node::{DiskError, DiskStateMachine, NodeConfig, OnDisk, Outbox};
+use quorate_consensus_api::{Engine, NodeId, SerdePayload, StateMachine};
+use quorate_node::{DiskError, DiskStateMachine, NodeConfig, OnDisk, Outbox};
 
 use self::history::Observation;
 pub use self::kinds::KindCounts;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{ChangePosition, Failure, Index, NodeId, StateMachine};
 use futures::future::BoxFuture;
-use node::{Delivery, DiskError, Outbox};
+use quorate_consensus_api::{ChangePosition, Failure, Index, NodeId, StateMachine};
+use quorate_node::{Delivery, DiskError, Outbox};
 
 use super::history::{History, Source};
 use super::member::Member;

@@ -11,11 +11,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::internal::database::{
+use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use consensus_api::internal::{Cancellation, PayloadSchema};
-use consensus_api::{
+use quorate_consensus_api::internal::{Cancellation, PayloadSchema};
+use quorate_consensus_api::{
     ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, StateMachine,
 };
 

@@ -9,12 +9,12 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use consensus_api::{ApplyContext, ChangePosition, Index, NodeId, StateMachine};
-use node::internal::{
+use quorate_consensus_api::{ApplyContext, ChangePosition, Index, NodeId, StateMachine};
+use quorate_node::internal::{
     History as _, HistoryError, NewLog, OpenRecoveryInternals, Restore, Until, block_on,
 };
-use node::low_level::Applier;
-use node::{EngineKind, MemoryLog, NewCluster, UnsafeRecovery};
+use quorate_node::low_level::Applier;
+use quorate_node::{EngineKind, MemoryLog, NewCluster, UnsafeRecovery};
 
 use super::Program;
 use super::drive::Drive;

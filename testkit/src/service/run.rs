@@ -10,8 +10,10 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{ChangePosition, Engine, Failure, GroupId, Index, NodeId, StateMachine};
-use node::{EngineKind, NodeConfig};
+use quorate_consensus_api::{
+    ChangePosition, Engine, Failure, GroupId, Index, NodeId, StateMachine,
+};
+use quorate_node::{EngineKind, NodeConfig};
 
 use super::drive::Drive;
 use super::history::{Applied, History, Replica};
@@ -125,7 +127,8 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
             node: Some(node),
             runs_earlier_program: earlier.is_some(),
         };
-        let started = node::internal::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
+        let started =
+            quorate_node::internal::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
         let started = started.unwrap_or_else(|panic| Err(panic.into()));
         ready(started.inspect_err(|error| {
             shared.history.lock().record_stop(replica, &**error);

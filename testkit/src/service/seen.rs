@@ -5,7 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use consensus_api::Payload;
+use quorate_consensus_api::Payload;
 
 use crate::Random;
 

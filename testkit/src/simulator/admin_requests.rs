@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Error, Membership, NodeId, Role};
-use node::AdminRequest;
+use quorate_consensus_api::{Engine, Error, Membership, NodeId, Role};
+use quorate_node::AdminRequest;
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, position};

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Engine, Error, Index, Payload};
-use node::ReadLevel;
+use quorate_consensus_api::{Engine, Error, Index, Payload};
+use quorate_node::ReadLevel;
 
 use super::run::Checked;
 use super::{KEYS, SimEvent, Simulation, Violation};

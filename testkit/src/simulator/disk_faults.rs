@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Membership, NodeId, StoreId, Time};
-use node::AdminRequest;
+use quorate_consensus_api::{Engine, Membership, NodeId, StoreId, Time};
+use quorate_node::AdminRequest;
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, position};

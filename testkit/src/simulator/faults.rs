@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::Capabilities;
+use quorate_consensus_api::Capabilities;
 
 use crate::Random;
 use crate::kernel::delay::Resolution;

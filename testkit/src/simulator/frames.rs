@@ -1,7 +1,7 @@
 //! Passes frames between the replicas and the simulated network.
 
-use consensus_api::{Engine, SendError, TransportEvent};
-use node::low_level::OutgoingFrame;
+use quorate_consensus_api::{Engine, SendError, TransportEvent};
+use quorate_node::low_level::OutgoingFrame;
 
 use super::run::Checked;
 use super::{Simulation, mix, position};

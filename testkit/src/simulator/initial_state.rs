@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Time};
+use quorate_consensus_api::{Engine, Time};
 
 use super::nemesis::Fault;
 use super::{Ledger, SimEvent, Simulation};

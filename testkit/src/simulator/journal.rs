@@ -3,7 +3,7 @@
 //!
 //! The *journal* is the text log of a run. A *generation* is a term or a ballot.
 
-use consensus_api::{Batch, EngineStatus, Index, NodeId, Op, Time, WriteSeq};
+use quorate_consensus_api::{Batch, EngineStatus, Index, NodeId, Op, Time, WriteSeq};
 
 use crate::kernel::journal::Journal;
 use crate::recording::{Event, Kind};

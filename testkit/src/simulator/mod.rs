@@ -36,9 +36,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Engine, Generation, Index, Membership, NodeId, SnapshotMark, Time};
-use node::low_level::{ChunkRead, ChunkWrite, Load};
-use node::{NodeConfig, SnapshotSource};
+use quorate_consensus_api::{Engine, Generation, Index, Membership, NodeId, SnapshotMark, Time};
+use quorate_node::low_level::{ChunkRead, ChunkWrite, Load};
+use quorate_node::{NodeConfig, SnapshotSource};
 
 pub use crate::cluster::{
     AdminRequestRecord, AdminRequests, Disk, DiskFault, History, Image, KEYS, Ledger, Medium,

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Engine, Frame, NodeId, StorageError, Time, TransportEvent};
+use quorate_consensus_api::{Engine, Frame, NodeId, StorageError, Time, TransportEvent};
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation, disk_faults, position};

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, EngineStatus, Failure, Incompatibility, Index, NodeId, Op, Role, StorageError, Time,
 };
-use node::low_level::{
+use quorate_node::low_level::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, LoadPurpose, Outputs, Reply,
 };
 

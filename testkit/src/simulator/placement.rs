@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use consensus_api::NodeId;
-use node::{LeaderPlacement, MoveReason, NodeConfig};
+use quorate_consensus_api::NodeId;
+use quorate_node::{LeaderPlacement, MoveReason, NodeConfig};
 
 use super::Faults;
 use crate::Random;

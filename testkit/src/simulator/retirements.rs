@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId, Role, Time};
+use quorate_consensus_api::{Engine, NodeId, Role, Time};
 
 use super::{SimEvent, Simulation, position};
 

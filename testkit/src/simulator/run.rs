@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId, Role, Time};
+use quorate_consensus_api::{Engine, NodeId, Role, Time};
 
 use super::{Plan, Report, SimEvent, Simulation, Violation, Workload, mix, position};
 use crate::checkers::Enabled;
@@ -33,7 +33,7 @@ const JOURNAL_LINES_MAX: usize = 200;
 ///
 /// ```no_run
 /// # use quorate_testkit::simulator::{Medium, Plan, Run};
-/// # fn of<E: consensus_api::Engine, M: Medium>(plan: Plan, medium: impl Fn(u64) -> M + 'static) {
+/// # fn of<E: quorate_consensus_api::Engine, M: Medium>(plan: Plan, medium: impl Fn(u64) -> M + 'static) {
 /// let ran = Run::of(plan).on(move |_, seed| medium(seed)).logging().go::<E>();
 /// # }
 /// ```
@@ -144,7 +144,7 @@ impl Run {
         if let Some(recording) = self.recorded.take() {
             simulation
                 .journal
-                .start_recording(recording, node::low_level::describe::<E::Message>);
+                .start_recording(recording, quorate_node::low_level::describe::<E::Message>);
         }
         match self.workload.take() {
             Some(workload) => simulation.serve(workload),

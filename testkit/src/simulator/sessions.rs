@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Engine, Error, Payload, Role, SessionOp};
-use node::SessionAnswer;
+use quorate_consensus_api::{Engine, Error, Payload, Role, SessionOp};
+use quorate_node::SessionAnswer;
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation};
@@ -46,7 +46,7 @@ impl<E: Engine> Simulation<E> {
         let mut command = BytesMut::new();
         let op = match request.session {
             None => {
-                command.extend_from_slice(node::internal::UNIQUE_SESSION);
+                command.extend_from_slice(quorate_node::internal::UNIQUE_SESSION);
                 SessionOp::Open { idle_max_ms }
             }
             Some(session) => {

@@ -8,8 +8,10 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{ApplyContext, Engine, Entry, EntryKind, NodeId, Payload, SnapshotMark, Time};
-use node::ReadLevel;
+use quorate_consensus_api::{
+    ApplyContext, Engine, Entry, EntryKind, NodeId, Payload, SnapshotMark, Time,
+};
+use quorate_node::ReadLevel;
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation, position};

@@ -1,6 +1,6 @@
 //! [`Choice`]: the possible next events of a [`Workbench`], and their execution.
 
-use consensus_api::{Engine, Event, NodeId, Role, Time};
+use quorate_consensus_api::{Engine, Event, NodeId, Role, Time};
 
 use super::Workbench;
 use crate::Random;

@@ -3,7 +3,7 @@
 //! A *round* is the number of a term or a ballot. The *hard state* is an engine's stored round with
 //! its vote or promise.
 
-use consensus_api::{Engine, Entry, Generation, Index, NodeId, Op, SnapshotMark};
+use quorate_consensus_api::{Engine, Entry, Generation, Index, NodeId, Op, SnapshotMark};
 
 use super::Workbench;
 use crate::protocol::{EngineDisk, Image};

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Commands, Engine, Entry, EntryKind, FlowLimits, Index, LogTime, Membership, NodeId, ProposalId,
 };
 
@@ -128,7 +128,7 @@ impl<E: Engine> Workbench<E> {
         self.proposals += 1;
         let proposal = ProposalId {
             node,
-            incarnation: consensus_api::Incarnation(1),
+            incarnation: quorate_consensus_api::Incarnation(1),
             sequence: self.cluster.sequence + self.proposals,
         };
         let mut body = bytes::BytesMut::new();

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use consensus_api::Engine;
+use quorate_consensus_api::Engine;
 
 use super::{Bounds, Choice, Workbench};
 

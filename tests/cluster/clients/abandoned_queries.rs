@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
 use quorate::client::{
     ClientCredentials, ClientRequest, Endpoint, Extension, ExtensionClient, ExtensionRequest,
     Permission, Remote,
@@ -15,6 +14,7 @@ use quorate::config::ClientListenerConfig;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Index, Payload, SerdeSnapshot};
 use quorate::{ApplyContext, ClientListener, Error, Node, Queryable, ReadLevel, StateMachine};
+use quorate_consensus_api::internal::lock;
 use serde::{Deserialize, Serialize};
 use tests::wait::eventually;
 use tokio::sync::Semaphore;

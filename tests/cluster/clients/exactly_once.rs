@@ -14,7 +14,7 @@ use quorate::client::{InProcess, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::{Client, NodeId};
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::served::{Counter, LONG, Served};
 

@@ -12,7 +12,7 @@ use quorate::machine::Index;
 use quorate::runtime::Role;
 use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError};
 use quorate::{Error, FileLog, Node, NodeConfig};
-use testkit::simulator::Image;
+use quorate_testkit::simulator::Image;
 use tests::nodes::wait_until_stopped;
 use tests::wait::eventually;
 

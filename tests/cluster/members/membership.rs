@@ -10,7 +10,7 @@ use quorate::engine::Engine;
 use quorate::local::MemoryLog;
 use quorate::runtime::Role;
 use quorate::{Error, Node, NodeConfig, NodeId, Status};
-use testkit::protocol::voters;
+use quorate_testkit::protocol::voters;
 use tests::nodes::wait_for_agreed_version;
 use tests::wait::eventually;
 use tokio::task::JoinHandle;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use quorate::transport::Transport;
-use storage_file::disk::Folder;
-use storage_file::internal::simulated::SimulatedDisk;
+use quorate_storage_file::disk::Folder;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
 use tests::proxy::Wire;
 use tests::watched::Watched;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use node::internal::NodeConfigInternals;
 use quorate::config::{ApplyOn, FileLogConfig};
 use quorate::engine::Engine;
 use quorate::{FileLog, NodeConfig};
-use storage_file::internal::simulated::SimulatedDisk;
-use testkit::Random;
+use quorate_node::internal::NodeConfigInternals;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
+use quorate_testkit::Random;
 use tests::virtual_clock::{NEVER, VirtualClock};
 use tests::watched::Watched;
 use tests::{ClusterSetup, TestCluster};

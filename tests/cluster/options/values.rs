@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use testkit::Random;
+use quorate_testkit::Random;
 
 /// A callback that picks an option's value from its name and range. `None` keeps the default.
 pub(crate) type Choose<'a> = &'a mut dyn FnMut(&'static str, RangeInclusive<u128>) -> Option<u128>;

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
-use node::internal::NodeInternals;
 use quorate::config::SnapshotSource;
 use quorate::engine::Engine;
 use quorate::local::LocalNetwork;
 use quorate::machine::Index;
 use quorate::transport::{Frame, Lane};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate_node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 use tests::links::Links;
 use tests::wait::eventually;

@@ -4,7 +4,6 @@ use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use node::internal::{NodeInternals, RecoveryInternals};
 use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::changes::{ChangeError, ChangePosition, Changes};
@@ -13,6 +12,7 @@ use quorate::engine::Engine;
 use quorate::machine::{Index, Member};
 use quorate::outbox::Delivery;
 use quorate::{Node, NodeId, ReadLevel, StateMachine};
+use quorate_node::internal::{NodeInternals, RecoveryInternals};
 use tests::jobs::{Command, Jobs};
 use tests::wait::eventually;
 use tests::{ClusterSetup, stop};

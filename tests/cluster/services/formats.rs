@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::BytesMut;
-use consensus_api::{Commands, Entry, EntryKind, Membership, ProposalId, SessionOp};
-use node::low_level::{Applier, Reply};
 use quorate::admin::NewCluster;
 use quorate::backup::restore_backup;
 use quorate::machine::{LogTime, Payload, SessionId};
 use quorate::runtime::SessionAnswer;
 use quorate::{NodeId, Raft, ReadLevel};
+use quorate_consensus_api::{Commands, Entry, EntryKind, Membership, ProposalId, SessionOp};
+use quorate_node::low_level::{Applier, Reply};
 use tests::jobs::Command;
 
 use super::site::{Site, add_once, numbers, open_session};

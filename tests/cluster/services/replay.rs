@@ -5,7 +5,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use consensus_api::SessionOp;
 use quorate::changes::{Change, ChangePosition};
 use quorate::disk::OnDisk;
 use quorate::engine::Engine;
@@ -13,6 +12,7 @@ use quorate::machine::{Index, Payload};
 use quorate::offline::{Replay, ReplayBuilder, ReplayError, Step, Until, replay};
 use quorate::runtime::SessionAnswer;
 use quorate::{ApplyContext, Error, Node, StateMachine};
+use quorate_consensus_api::SessionOp;
 use tests::jobs::{Command, DiskJobs, Jobs, Response};
 use tests::wait::eventually;
 use tests::{ClusterSetup, stop};

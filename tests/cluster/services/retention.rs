@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use node::internal::NodeInternals;
 use quorate::changes::{ChangeError, ChangePosition};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::local::MemoryLog;
 use quorate::{Node, NodeConfig, StateMachine};
+use quorate_node::internal::NodeInternals;
 use tests::faulty_log::{DiskFaults, FaultyLog};
 use tests::jobs::{Command, Jobs};
 use tests::skewed_clock::SkewedClock;

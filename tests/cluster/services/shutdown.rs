@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use node::internal::NodeInternals;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Index, Snapshot};
 use quorate::{ApplyContext, Error, Node, NodeConfig, ReadLevel, StateMachine};
+use quorate_node::internal::NodeInternals;
 use tests::jobs::{Command, Jobs};
 use tests::wait::eventually;
 use tests::{ClusterSetup, stop};

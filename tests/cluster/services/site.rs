@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::SessionOp;
 use quorate::disk::{DiskError, OnDisk};
 use quorate::engine::Engine;
 use quorate::machine::{Payload, SessionId};
 use quorate::runtime::SessionAnswer;
 use quorate::{Error, FileLog, Node, NodeConfig, StartError, StateMachine};
+use quorate_consensus_api::SessionOp;
 use tests::ClusterSetup;
 use tests::jobs::{Command, DiskJobs, Probe, Response};
 use tests::selected::Selected;

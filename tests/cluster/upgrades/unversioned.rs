@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-use consensus_api::internal::PayloadSchema;
 use quorate::engine::Engine;
 use quorate::{Error, Node, StateMachine};
+use quorate_consensus_api::internal::PayloadSchema;
 use tests::nodes::wait_until_stopped;
 use tests::stop;
 use tests::wait::eventually;

@@ -4,8 +4,8 @@
 pub(crate) mod snapshots;
 mod transports;
 
-use consensus_api::internal::lock;
-use testkit::conformance::{self, Broken};
+use quorate_consensus_api::internal::lock;
+use quorate_testkit::conformance::{self, Broken};
 
 use crate::conformance::reopenable_log::{Flaw, ReopenableLog, SharedDisk};
 use snapshots::SnapshotFlaw;

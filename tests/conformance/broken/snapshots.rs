@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::lock;
 use quorate::engine::SnapshotMark;
 use quorate::storage::{
     IncomingSnapshot, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
 };
+use quorate_consensus_api::internal::lock;
 
 use crate::conformance::reopenable_log::SharedDisk;
 

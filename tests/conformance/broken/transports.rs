@@ -9,7 +9,7 @@ use quorate::local::{LocalNetwork, LocalTransport};
 use quorate::runtime::ClusterName;
 use quorate::storage::Identity;
 use quorate::transport::{Frame, Lane, SendError, Transport, TransportError, TransportEvent};
-use testkit::conformance::transport;
+use quorate_testkit::conformance::transport;
 
 use super::assert_breaks;
 

@@ -1,7 +1,7 @@
 //! Services with a defect, which the simulator must report with the seed and the cause.
 
 use quorate::{Raft, StateMachine};
-use testkit::service::Service;
+use quorate_testkit::service::Service;
 use tests::jobs::Flaw;
 
 use super::counters::{Counters, Defect};

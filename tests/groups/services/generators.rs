@@ -6,8 +6,8 @@ use std::{env, process};
 
 use quorate::Raft;
 use quorate::engine::Engine;
-use testkit::Random;
-use testkit::service::{Seen, Service};
+use quorate_testkit::Random;
+use quorate_testkit::service::{Seen, Service};
 use tests::jobs::{self, DiskJobs};
 
 use super::uploads::{Command, Done, Response, UploadId, Uploads};

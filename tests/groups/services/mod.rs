@@ -13,8 +13,8 @@ use std::ops::Range;
 
 use quorate::engine::Engine;
 use quorate::{Raft, StateMachine};
-use testkit::requested_seeds;
-use testkit::service::Service;
+use quorate_testkit::requested_seeds;
+use quorate_testkit::service::Service;
 
 use self::programs::{in_memory, on_disk};
 

@@ -1,8 +1,8 @@
 //! An upgrade that adds a field to the state, which an existing command changes.
 
 use quorate::{ApplyContext, Raft, StateMachine, snapshot_with_serde};
+use quorate_testkit::service::Service;
 use serde::{Deserialize, Serialize};
-use testkit::service::Service;
 
 use super::flawed::failure;
 

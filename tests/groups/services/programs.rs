@@ -1,7 +1,7 @@
 //! The programs of the jobs service, for the simulator. The tests of seeded bugs include this file.
 
 use quorate::disk::OnDisk;
-use testkit::service::Service;
+use quorate_testkit::service::Service;
 use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
 pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {

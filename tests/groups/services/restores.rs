@@ -2,8 +2,8 @@
 
 use quorate::StateMachine;
 use quorate::engine::Engine;
-use testkit::requested_seeds;
-use testkit::service::Service;
+use quorate_testkit::requested_seeds;
+use quorate_testkit::service::Service;
 
 use super::programs::{in_memory, on_disk};
 

@@ -92,7 +92,7 @@ mod etcd {
     pub(crate) mod watch_scheduler;
 }
 
-use consensus_api::internal::mutation;
+use quorate_consensus_api::internal::mutation;
 use coordination::{
     command, condition, contents, event, event_list, history, key_range, key_value, lease_id,
     range_query, refusal, revision, transaction, watch,

@@ -4,7 +4,7 @@
 pub(crate) mod storage {
     use std::task::Context;
 
-    use consensus_api::{GroupId, StorageError};
+    use quorate_consensus_api::{GroupId, StorageError};
 
     /// A host's storage that never has work.
     pub(crate) struct AnyStorage;
@@ -21,7 +21,7 @@ pub(crate) mod storage {
 }
 
 pub(crate) mod fallback_runtime {
-    use consensus_api::Failure;
+    use quorate_consensus_api::Failure;
 
     pub(crate) enum FallbackRuntime {}
 

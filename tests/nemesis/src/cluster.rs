@@ -15,10 +15,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
-use consensus_api::internal::lock;
 use quorate::storage::{StoppedLog, StorageError};
+use quorate_consensus_api::internal::lock;
 use quorate_network::Network;
-use tests::process::{Process, kill_all};
+use quorate_tests::process::{Process, kill_all};
 
 use crate::options::programs;
 use crate::sandbox::Unsupported;

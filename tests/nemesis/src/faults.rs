@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use quorate_network::Link;
-use testkit::Random;
+use quorate_testkit::Random;
 
 use crate::cluster::{CLIENT_HOST, Cluster, host};
 

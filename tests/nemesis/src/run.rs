@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
-use testkit::Random;
+use quorate_testkit::Random;
 
 use crate::cluster::{CLIENT_HOST, Cluster, TIMEOUT};
 use crate::faults::Fault;

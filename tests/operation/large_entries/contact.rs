@@ -136,7 +136,7 @@ fn transmission_extends_no_lease_and_confirms_no_read() {
     use quorate::config::{MultiPaxosConfig, RaftConfig};
     use quorate::engine::Engine;
     use quorate::runtime::Role;
-    use testkit::protocol::{Cluster, timing, voters};
+    use quorate_testkit::protocol::{Cluster, timing, voters};
 
     fn check<E: Engine>(options: E::Options) {
         let mut cluster = Cluster::<E>::with_options(voters(1..=3), options, 1);

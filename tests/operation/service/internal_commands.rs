@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::SessionOp;
 use quorate::client::{ClientAccess, Endpoint, InProcess, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
 use quorate::{Client, Error, Node, NodeId};
+use quorate_consensus_api::SessionOp;
 use tests::selected::Selected;
 use tests::wait::{Wait, eventually};
 use tests::{ClusterSetup, lone_node};

@@ -10,10 +10,10 @@ mod timers;
 use std::path::Path;
 use std::time::Duration;
 
-use node::internal::NodeInternals;
 use quorate::disk::OnDisk;
 use quorate::health::{Problem, ProblemKind};
 use quorate::{Host, Node, NodeConfig, StateMachine};
+use quorate_node::internal::NodeInternals;
 use tests::links::Links;
 use tests::selected::Selected;
 use tests::virtual_clock::{VirtualClock, inline_config};

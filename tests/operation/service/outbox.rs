@@ -4,10 +4,10 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use node::internal::NodeInternals;
 use quorate::health::ProblemKind::OutboxStuck;
 use quorate::outbox::Outbox;
 use quorate::{Node, StateMachine};
+use quorate_node::internal::NodeInternals;
 use tests::selected;
 use tests::wait::eventually;
 use tokio::task::JoinHandle;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use consensus_api::SessionOp;
 use futures::future::join_all;
 use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
+use quorate_consensus_api::SessionOp;
 use tests::lone_node;
 use tests::virtual_clock::{VirtualClock, inline_config};
 use tokio::time::sleep;

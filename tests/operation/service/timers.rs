@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use node::internal::NodeInternals;
 use quorate::health::ProblemKind::TimerLoop;
 use quorate::{Node, NodeId};
+use quorate_node::internal::NodeInternals;
 use tests::wait::eventually;
 use tokio::time::sleep;
 

@@ -1,9 +1,9 @@
 //! Tests that `Decoder` never panics, never invents a frame, and detects all corruption.
 
 use bytes::Bytes;
-use consensus_api::Lane;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use quorate_consensus_api::Lane;
 
 use super::*;
 use crate::frame::FrameEncoder;

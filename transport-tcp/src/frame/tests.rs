@@ -2,7 +2,7 @@
 //! new builds are incompatible: give the new layout a new protocol version.
 
 use bytes::Bytes;
-use consensus_api::{Frame, Lane};
+use quorate_consensus_api::{Frame, Lane};
 
 use super::*;
 

@@ -3,13 +3,13 @@
 //! only be appended.
 
 use bytes::Bytes;
-use consensus_api::EngineName;
 use proptest::prelude::*;
+use quorate_consensus_api::EngineName;
 
 use super::*;
 use crate::frame::{FrameEncoder, Kind};
 use crate::refusal::decode_refusal;
-use credentials::{Secret, Side};
+use quorate_net::{Secret, Side};
 
 fn identity() -> Identity {
     Identity {

@@ -3,8 +3,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use consensus_api::Address;
-use credentials::{Resolver, SystemResolver};
+use quorate_consensus_api::Address;
+use quorate_net::{Resolver, SystemResolver};
 use tracing::warn;
 
 /// Returns the addresses to listen on if peers dial `own_address`. `others` are the peers'

@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use consensus_api::Prng;
+use quorate_consensus_api::Prng;
 
 use crate::decoder::Decoder;
 use crate::frame::{HEADER_BYTES, Kind, MAGIC};

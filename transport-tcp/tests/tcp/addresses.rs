@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::{Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
+use quorate_consensus_api::{Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::{Resolver, Tcp};
 use tokio::net::TcpListener;
 use tokio::time::sleep;

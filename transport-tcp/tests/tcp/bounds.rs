@@ -1,7 +1,7 @@
 //! Tests of queue limits and frame size limits.
 
 use bytes::Bytes;
-use consensus_api::{Frame, Lane, NodeId, SendError, Transport, TransportEvent};
+use quorate_consensus_api::{Frame, Lane, NodeId, SendError, Transport, TransportEvent};
 
 use crate::member::{Member, bytes, config, frame, identity, listen};
 use crate::raw_peer::{RawFrame, RawPeer, hello};

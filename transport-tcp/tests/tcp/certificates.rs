@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::health::{Findings, ProblemKind};
-use consensus_api::{
+use quorate_consensus_api::health::{Findings, ProblemKind};
+use quorate_consensus_api::{
     ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
 };
 use quorate_transport_tcp::{Listener, Secret, Tcp, Tls};
@@ -116,7 +116,7 @@ async fn valid_certificates_connect() {
     a.exchange_frames(&mut b).await;
     // Head and body each exceed a TLS record, the socket buffer and the control queue.
     let part = |seed| crate::member::bytes(5 << 20, seed);
-    let large = consensus_api::Frame {
+    let large = quorate_consensus_api::Frame {
         head: part(1),
         body: part(2),
     };

@@ -1,6 +1,6 @@
 //! Tests with two processes that run on copies of the same disk.
 
-use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
+use quorate_consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 
 use crate::member::{Member, config, identity, listen};
 use crate::raw_peer::RawPeer;

@@ -1,7 +1,7 @@
 //! Tests that frames arrive intact, in order, and by lane priority.
 
 use bytes::Bytes;
-use consensus_api::{Frame, Lane, NodeId, Transport};
+use quorate_consensus_api::{Frame, Lane, NodeId, Transport};
 
 use crate::member::{Member, bytes, config, frame};
 

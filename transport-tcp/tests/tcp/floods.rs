@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
 };
 use quorate_transport_tcp::TcpConfig;

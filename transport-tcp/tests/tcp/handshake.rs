@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, EngineName, Identity, Lane, NodeId, PeerRefusalKind, StoreId, Transport,
     TransportEvent,
 };

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::{Lane, NodeId, Transport};
+use quorate_consensus_api::{Lane, NodeId, Transport};
 use quorate_transport_tcp::TcpConfig;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpSocket;

@@ -1,6 +1,6 @@
 //! Tests of the connection for large frames.
 
-use consensus_api::{Lane, NodeId, Transport, TransportEvent};
+use quorate_consensus_api::{Lane, NodeId, Transport, TransportEvent};
 
 use crate::member::{Member, config, frame, identity};
 use crate::raw_peer::{MESSAGE, RawFrame, RawPeer, hello};

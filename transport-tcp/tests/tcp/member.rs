@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterName, ConnectionState, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId,
     Transport, TransportEvent,
 };

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{ConnectionState, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
+use quorate_consensus_api::{
+    ConnectionState, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
+};
 use quorate_transport_tcp::Tcp;
 
 use crate::captured_log::lines_with;

@@ -1,6 +1,6 @@
 //! Fuzzes a running transport: replays mutated recordings of a connection after a valid handshake.
 
-use consensus_api::{Identity, Lane, NodeId};
+use quorate_consensus_api::{Identity, Lane, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Duration, timeout};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     ConnectionState, EngineName, Frame, Identity, Lane, NodeId, PeerRefusalKind, SendError,
     Transport, TransportEvent,
 };
@@ -213,7 +213,7 @@ async fn dropped_transport_closes_all_sockets() {
 #[tokio::test]
 async fn invalid_setup_fails_at_start() {
     let peers = [(1, "127.0.0.1:0")];
-    let assert_contains = |error: consensus_api::TransportError, text: &str| {
+    let assert_contains = |error: quorate_consensus_api::TransportError, text: &str| {
         assert!(error.to_string().contains(text), "{error}");
     };
     assert_contains(

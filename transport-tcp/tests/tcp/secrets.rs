@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
+use quorate_consensus_api::{NodeId, PeerRefusalKind, Transport, TransportEvent};
 use quorate_transport_tcp::{Secret, Tcp};
 
 use crate::member::{Member, config, dead_address, frame, identity, listen};
@@ -29,7 +29,11 @@ async fn pair(secrets: [Option<Secret>; 2]) -> [Member; 2] {
 /// status, and that no frame arrives.
 async fn refuse_each_other(mut members: [Member; 2], text: &str) {
     for (at, other) in [(0, 2), (1, 1)] {
-        members[at].send(other, consensus_api::Lane::Data, &frame(b"not for you"));
+        members[at].send(
+            other,
+            quorate_consensus_api::Lane::Data,
+            &frame(b"not for you"),
+        );
         let (peer, reason) = members[at].refusal().await;
         assert_eq!(peer, Some(NodeId(other)));
         assert!(reason.contains(text), "{reason:?} lacks {text:?}");
@@ -91,7 +95,7 @@ async fn utf_16_secret_file_matches_same_text_in_utf_8() {
 }
 
 /// Returns a hello that offers and requires a proof of the secret.
-fn hello_with_secret(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
+fn hello_with_secret(me: &quorate_consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
     let mut bytes = hello([1, 1], me, 1);
     let tail = bytes.len() - 40;
     bytes[tail..tail + 8].copy_from_slice(&[7, 0, 0, 0, 2, 0, 0, 0]);
@@ -150,13 +154,13 @@ async fn unauthenticated_connection_does_not_displace_peer() {
     )
     .await;
     assert_eq!(rogue.read_frame().await.unwrap().kind, HELLO);
-    b.send(1, consensus_api::Lane::Data, &frame(b"undisturbed"));
+    b.send(1, quorate_consensus_api::Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));
     rogue
         .write(&RawFrame::message(1, b"let me in").bytes())
         .await;
     rogue.wait_closed().await;
-    b.send(1, consensus_api::Lane::Data, &frame(b"still")); // on the connection it had
+    b.send(1, quorate_consensus_api::Lane::Data, &frame(b"still")); // on the connection it had
     assert_eq!(a.frame().await, (NodeId(2), frame(b"still")));
     assert_eq!(b.events_within(QUIET_PERIOD).await, []);
 }

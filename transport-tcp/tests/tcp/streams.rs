@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::{Frame, Lane, NodeId, Transport, TransportError, TransportEvent};
 use futures::stream::poll_fn;
+use quorate_consensus_api::{Frame, Lane, NodeId, Transport, TransportError, TransportEvent};
 use quorate_transport_tcp::{ByteStream, Dialer, Incoming, Secret, Tcp};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;

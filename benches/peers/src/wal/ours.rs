@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation,
     Index, LogReader, LogStorage, LogTime, NodeId, Op, ProposalId, StoreId, WriteSeq,
 };
 use futures::executor::block_on;
-use storage_file::disk::RealFolder;
-use storage_file::{FileLog, FileLogConfig};
+use quorate_storage_file::disk::RealFolder;
+use quorate_storage_file::{FileLog, FileLogConfig};
 
 use super::{Log, Opened};
 use crate::Failure;

@@ -3,11 +3,11 @@
 use std::fs;
 use std::process::Command;
 
+use quorate_tests::authority::Authority;
+use quorate_tests::process::output_of;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually_blocking;
 use serde_json::{Value, json};
-use tests::authority::Authority;
-use tests::process::output_of;
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually_blocking;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_reminders");
 const SERVICE_SECRET: &str = "the secret of the service's clients";

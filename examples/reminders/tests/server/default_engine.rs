@@ -7,9 +7,9 @@ use quorate::engine::{DefaultEngine, Engine, EngineName};
 use quorate::local::cluster_on;
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_service::{Context, Service};
-use tests::process::output_of;
-use tests::process_cluster::ProcessCluster;
-use tests::sum::Sum;
+use quorate_tests::process::output_of;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::sum::Sum;
 
 use crate::cluster::PROGRAM;
 

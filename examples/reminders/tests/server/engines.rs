@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use tests::copy_directory;
-use tests::process::is_installed;
+use quorate_tests::copy_directory;
+use quorate_tests::process::is_installed;
 
 use crate::cluster::Cluster;
 

@@ -1,7 +1,7 @@
 //! A cluster with TLS goes through a crash, a new member, a restart and a restore.
 
+use quorate_tests::process::is_installed;
 use serde_json::{Value, json};
-use tests::process::is_installed;
 
 use crate::cluster::Cluster;
 

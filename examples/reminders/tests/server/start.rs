@@ -3,11 +3,11 @@
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
+use quorate_tests::http;
+use quorate_tests::ports::consecutive_ports;
+use quorate_tests::process::output_of;
+use quorate_tests::process_cluster::ProcessCluster;
 use serde_json::Value;
-use tests::http;
-use tests::ports::consecutive_ports;
-use tests::process::output_of;
-use tests::process_cluster::ProcessCluster;
 
 use crate::cluster::{Cluster, PROGRAM};
 
@@ -199,5 +199,5 @@ fn reference_of_flags_is_current() {
             "serve" | "dev" | "config" | "call" | "query" | "log" | "replay" | "rehearse"
         )
     };
-    tests::flag_reference::assert_flags_current("service", "reminders", PROGRAM, is_listed);
+    quorate_tests::flag_reference::assert_flags_current("service", "reminders", PROGRAM, is_listed);
 }

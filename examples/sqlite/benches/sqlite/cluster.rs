@@ -10,9 +10,9 @@ use quorate::client::{Remote, Secret};
 use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
 use quorate::{Client, Status};
+use quorate_tests::process_cluster::ProcessCluster;
 use replicated_sqlite::{Sqlite, cluster_name};
 use tempfile::TempDir;
-use tests::process_cluster::ProcessCluster;
 
 use crate::Failure;
 

@@ -1,8 +1,8 @@
 //! Tests each row of the README's table of SQL that is not deterministic.
 
 use quorate::changes::ChangePosition;
+use quorate_tests::wait::eventually;
 use replicated_sqlite::{Command, Sqlite, Statement, Value};
-use tests::wait::eventually;
 
 use crate::{Single, create_database, transaction, value};
 

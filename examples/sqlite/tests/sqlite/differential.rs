@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate::disk::{DiskStateMachine, OnDisk};
 use quorate::{Node, Raft, ReadLevel};
+use quorate_testkit::{Random, requested_seeds};
+use quorate_tests::ClusterSetup;
+use quorate_tests::wait::eventually;
 use replicated_sqlite::Sqlite;
-use testkit::{Random, requested_seeds};
-use tests::ClusterSetup;
-use tests::wait::eventually;
 
 use crate::{Single, transaction};
 
@@ -235,7 +235,7 @@ async fn check(seed: u64) {
         digest(&nodes[2]).await,
     ];
     assert_eq!(digests, [digests[0]; 3], "seed {seed}");
-    tests::stop(nodes).await;
+    quorate_tests::stop(nodes).await;
 }
 
 #[tokio::test]

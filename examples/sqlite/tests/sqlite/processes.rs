@@ -15,11 +15,11 @@ use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
 use quorate::engine::Engine;
 use quorate::{Client, Status};
+use quorate_tests::http;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually;
 use replicated_sqlite::{Command, Sqlite, Statement, Value, cluster_name};
 use serde_json::{Value as Json, json};
-use tests::http;
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually;
 use tokio::net::TcpListener;
 
 use crate::{create_database, transaction, value};
@@ -136,9 +136,9 @@ impl Cluster {
     /// Runs `quorate` against member 1, and returns its output.
     async fn quorate(&self, arguments: &str) -> String {
         let arguments = format!("--secret-file secret --endpoint {{host}}:{{client}} {arguments}");
-        let quorate = self
-            .members
-            .command_for(1, tests::programs::operator_tool(), &arguments);
+        let quorate =
+            self.members
+                .command_for(1, quorate_tests::programs::operator_tool(), &arguments);
         let output = tokio::process::Command::from(quorate)
             .output()
             .await
@@ -453,11 +453,11 @@ async fn dropped_table_is_restored_from_archive() {
     let mut cluster = Cluster::start("raft").await;
     cluster.run(&["execute", "SELECT 1"]).await;
     let arguments = "--secret-file secret --endpoint {host}:{client} archive archive";
-    let quorate = tests::programs::operator_tool();
+    let quorate = quorate_tests::programs::operator_tool();
     let mut archiver = cluster.members.command_for(1, quorate, arguments);
     cluster.members.launch(9, &mut archiver);
     let offline = |arguments: &str| {
-        tests::process::output_of(&mut cluster.members.command_for(1, PROGRAM, arguments))
+        quorate_tests::process::output_of(&mut cluster.members.command_for(1, PROGRAM, arguments))
     };
     eventually("the first base", async || offline("replay archive")).await;
     let update = "UPDATE accounts SET balance = 5 WHERE id = 1";
@@ -480,6 +480,6 @@ async fn dropped_table_is_restored_from_archive() {
     assert!(cluster.run(&["query", balance]).await.contains("[[5]]"));
 }
 
-tests::each!(raft, quorate::Raft, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);
-tests::each!(multi_paxos, quorate::MultiPaxos, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);
-tests::each!(paxos, quorate::Paxos, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);
+quorate_tests::each!(raft, quorate::Raft, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);
+quorate_tests::each!(multi_paxos, quorate::MultiPaxos, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);
+quorate_tests::each!(paxos, quorate::Paxos, async members_serve_timer_webhook_and_feed, database_is_recovered_and_restored);

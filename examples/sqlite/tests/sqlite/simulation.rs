@@ -2,9 +2,9 @@
 
 use quorate::Raft;
 use quorate::disk::DiskQueryable;
+use quorate_testkit::service::Service;
+use quorate_testkit::{Random, conformance};
 use replicated_sqlite::{Command, Rows, Sqlite, Statement};
-use testkit::service::Service;
-use testkit::{Random, conformance};
 
 use crate::transaction;
 

@@ -6,8 +6,8 @@ use std::io::Write;
 use std::path::Path;
 
 use futures::future::join;
-use program::{Explain, Explanation};
 use quorate_partitions::backup::{Error, Restored, Summary};
+use quorate_program::{Explain, Explanation};
 use serde_json::json;
 use tokio::fs::File;
 use tokio::io::duplex;

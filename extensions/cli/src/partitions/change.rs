@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use program::Explanation;
 use quorate::NodeId;
 use quorate::host::GroupId;
 use quorate_partitions::{Error, Key, Map, Move};
+use quorate_program::Explanation;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 

@@ -2,9 +2,9 @@
 //!
 //! A *table* is a transactional key-value store on the partitions.
 
-use program::Explanation;
 use quorate::client::ClientCredentials;
 use quorate_partitions::{PartitionsAdmin, RemotePartitions};
+use quorate_program::Explanation;
 use quorate_transactions::{Table, Tablet};
 use serde_json::json;
 

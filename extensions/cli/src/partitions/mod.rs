@@ -13,8 +13,8 @@ mod show;
 
 use std::process::ExitCode;
 
-use program::{Explain, Explanation};
 use quorate_partitions::Error;
+use quorate_program::{Explain, Explanation};
 
 use self::cluster::Cluster;
 pub(crate) use self::settings::Settings;

@@ -5,11 +5,11 @@
 //! partition whose log decides whether the transaction commits. The *map* is the replicated record
 //! of each partition's keys and hosts.
 
-use program::Explanation;
 use quorate::NodeId;
 use quorate::host::GroupId;
 use quorate::internal::approximate;
 use quorate_partitions::{PartitionRecovery, RecoveryPlan, Span};
+use quorate_program::Explanation;
 use quorate_transactions::{LockInfo, LockPlan, Table};
 use serde_json::{Value, json};
 

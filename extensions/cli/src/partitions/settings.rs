@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use program::address;
 use quorate::NodeId;
 use quorate::host::GroupId;
+use quorate_program::address;
 
 use crate::options::node_id;
 
@@ -130,7 +130,7 @@ pub(super) enum Action {
     /// Wait until no split or move is in progress
     Wait {
         /// Fail after this time
-        #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = program::duration::seconds)]
+        #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = quorate_program::duration::seconds)]
         timeout: Duration,
     },
     /// Write a backup of all partitions to a file, while they keep serving

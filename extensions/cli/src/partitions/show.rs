@@ -6,10 +6,10 @@
 use std::cmp::Reverse;
 use std::process::ExitCode;
 
-use program::Explanation;
 use quorate::internal::byte_size;
 use quorate_partitions::{GroupHealth, HostState, PartitionReport, Report};
-use status_page::{GroupRow, HostRow, PartitionRow, PartitionTable, ReplicaRow};
+use quorate_program::Explanation;
+use quorate_status_page::{GroupRow, HostRow, PartitionRow, PartitionTable, ReplicaRow};
 
 use crate::console::print;
 use crate::exit_code;

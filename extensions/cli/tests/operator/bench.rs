@@ -6,8 +6,8 @@ use quorate::changes::ChangePosition;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::{NodeConfig, Raft};
-use tests::sum::Sum;
-use tests::wait::eventually;
+use quorate_tests::sum::Sum;
+use quorate_tests::wait::eventually;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::process::Command;
@@ -62,7 +62,7 @@ async fn bench_fills_log_but_not_state_or_change_stream() {
 #[tokio::test]
 async fn bench_writes_count_towards_snapshots_of_every_member() {
     let config = NodeConfig::default().snapshot_every_bytes(1 << 20);
-    let setup = tests::ClusterSetup::<Raft>::new("counters", 1..=3).config(config);
+    let setup = quorate_tests::ClusterSetup::<Raft>::new("counters", 1..=3).config(config);
     let nodes: [_; 3] = setup.start(Sum::default).into_nodes();
     nodes[0].propose(1).await.unwrap();
     let access =

@@ -2,7 +2,7 @@
 
 use quorate::NodeId;
 use quorate::local::LocalNetwork;
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 
 use crate::{cluster, cluster_on, endpoints, run_until};
 

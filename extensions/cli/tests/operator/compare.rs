@@ -11,9 +11,9 @@ use quorate::disk::OnDisk;
 use quorate::{
     ApplyContext, ClientListener, Node, Queryable, Raft, StateMachine, snapshot_with_serde,
 };
+use quorate_tests::ClusterSetup;
+use quorate_tests::jobs::{Command, DiskJobs, Probe};
 use serde::{Deserialize, Serialize};
-use tests::ClusterSetup;
-use tests::jobs::{Command, DiskJobs, Probe};
 use tokio::net::TcpListener;
 
 use crate::{SECRET, quorate, run_until};

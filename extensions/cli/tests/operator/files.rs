@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate::backup::{BackupError, BackupUpload, RestoreListener};
 use quorate::client::{ClientAccess, Permission, Secret};
-use tests::wait::eventually_blocking;
+use quorate_tests::wait::eventually_blocking;
 use tokio::io::{AsyncReadExt, copy, sink};
 
 use crate::{SECRET, cluster, quorate};

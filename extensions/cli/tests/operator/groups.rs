@@ -4,10 +4,10 @@ use quorate::client::{ClientAccess, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::host::SharedFileLog;
 use quorate::{Client, ClientListener, Error, Host, Node, Raft, Tcp};
+use quorate_tests::ClusterSetup;
+use quorate_tests::sum::Sum;
+use quorate_tests::wait::eventually;
 use serde_json::{Value, from_str, json};
-use tests::ClusterSetup;
-use tests::sum::Sum;
-use tests::wait::eventually;
 use tokio::net::TcpListener;
 
 use crate::json::{json_error, json_output};

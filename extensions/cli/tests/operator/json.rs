@@ -1,8 +1,8 @@
 //! Tests of results and errors with `--json`.
 
 use quorate::backup::{BackupError, BackupUpload};
+use quorate_tests::wait::eventually;
 use serde_json::{Value, from_str, json};
-use tests::wait::eventually;
 use tokio::io::{copy, sink};
 use tokio::sync::Notify;
 

@@ -9,9 +9,9 @@ use quorate::machine::Payload;
 use quorate::{
     ApplyContext, Error, Node, Queryable, Raft, ReadLevel, StateMachine, snapshot_with_serde,
 };
+use quorate_tests::sum::Sum;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tempfile::NamedTempFile;
-use tests::sum::Sum;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tracing::subscriber::{DefaultGuard, set_default};
@@ -51,7 +51,7 @@ impl Log {
 }
 
 fn single_node<S: StateMachine + Default>() -> Node<S> {
-    tests::lone_node("local", S::default())
+    quorate_tests::lone_node("local", S::default())
         .engine::<Raft>()
         .start()
         .unwrap()

@@ -7,16 +7,16 @@ use std::process::{Command, Output};
 use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Explain, Explanation};
-use consensus_api::{
+use futures::executor::block_on;
+use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::{
     Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, GroupId, GroupStorage,
     Identity, Incarnation, Index, LogStorage, LogTime, Membership, NodeId, Op, ProposalId,
     SnapshotMark, StorageError, StoreId, WriteSeq,
 };
-use futures::executor::block_on;
+use quorate_storage_file::{FileLog, FileLogConfig, SharedFileLog};
+use quorate_tests::files::{copy_directory, flip_byte};
 use serde_json::Value;
-use storage_file::{FileLog, FileLogConfig, SharedFileLog};
-use tests::files::{copy_directory, flip_byte};
 
 use crate::QUORATE;
 

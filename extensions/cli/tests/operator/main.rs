@@ -32,11 +32,11 @@ use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::local::LocalNetwork;
 use quorate::{ClientListener, FileLog, Node, NodeConfig, Raft};
+use quorate_tests::process::RERUN;
+use quorate_tests::sum::Sum;
+use quorate_tests::wait::eventually;
 use rcgen::{CertificateParams, KeyPair};
 use tempfile::NamedTempFile;
-use tests::process::RERUN;
-use tests::sum::Sum;
-use tests::wait::eventually;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 
@@ -66,7 +66,7 @@ async fn cluster_from(
     network: &LocalNetwork,
     config: impl Fn(u64) -> NodeConfig,
 ) -> Nodes {
-    let setup = tests::ClusterSetup::<Raft>::new("counters", first..first + 3);
+    let setup = quorate_tests::ClusterSetup::<Raft>::new("counters", first..first + 3);
     let mut nodes = Vec::new();
     for id in first..first + 4 {
         let builder = setup

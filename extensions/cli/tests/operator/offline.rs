@@ -6,7 +6,7 @@ use std::process::{Output, Stdio};
 
 use quorate::local::LocalNetwork;
 use quorate::{FileLog, Node, Raft, StartError, StateMachine};
-use tests::sum::Sum;
+use quorate_tests::sum::Sum;
 use tokio::io::AsyncWriteExt;
 
 use crate::files::{ANY_PORT, accept_backup, restore_listener};

@@ -12,12 +12,12 @@ use quorate::{
     ApplyContext, ClientListener, Host, Queryable, Raft, StateMachine, snapshot_with_serde,
 };
 use quorate_partitions::{Key, KeyRange, Partition, Partitions, PartitionsConfig, PlannerConfig};
+use quorate_status_page::StatusPageConfig;
+use quorate_tests::ClusterSetup;
+use quorate_tests::browser::Browser;
 use quorate_transactions::{Error, Table, Tablet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use status_page::StatusPageConfig;
-use tests::ClusterSetup;
-use tests::browser::Browser;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 

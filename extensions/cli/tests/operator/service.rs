@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 use quorate::Client;
 use quorate::client::{Remote, Secret};
 use quorate::config::ClientConfig;
-use tests::http;
-use tests::ports::consecutive_ports;
-use tests::process::{RERUN, output_of, run_to_end};
-use tests::process_cluster::ProcessCluster;
-use tests::sum::Sum;
-use tests::wait::eventually_blocking;
+use quorate_tests::http;
+use quorate_tests::ports::consecutive_ports;
+use quorate_tests::process::{RERUN, output_of, run_to_end};
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::sum::Sum;
+use quorate_tests::wait::eventually_blocking;
 use tokio::runtime::Runtime;
 
 use crate::QUORATE;

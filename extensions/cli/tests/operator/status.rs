@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use quorate::NodeConfig;
 use quorate::local::LocalNetwork;
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 

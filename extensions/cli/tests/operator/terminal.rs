@@ -5,8 +5,8 @@ use std::process::Stdio;
 
 use quorate::NodeId;
 use quorate::local::LocalNetwork;
+use quorate_tests::wait::eventually;
 use tempfile::NamedTempFile;
-use tests::wait::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Child;
 use tokio::time::timeout;

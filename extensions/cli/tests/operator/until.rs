@@ -18,9 +18,9 @@ use quorate::runtime::EngineChoice;
 use quorate::{
     ApplyContext, Client, FileLog, MultiPaxos, Node, NodeId, Paxos, Raft, StartError, StateMachine,
 };
-use tests::jobs::{Command, DiskJobs, Jobs, Probe};
-use tests::wait::eventually;
-use tests::{ClusterSetup, copy_directory, short_segments, stop};
+use quorate_tests::jobs::{Command, DiskJobs, Jobs, Probe};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, copy_directory, short_segments, stop};
 
 use crate::json::json_output;
 use crate::quorate;
@@ -289,7 +289,7 @@ struct Faulty(Jobs);
 
 impl StateMachine for Faulty {
     type Command = Command;
-    type Response = tests::jobs::Response;
+    type Response = quorate_tests::jobs::Response;
     type Snapshot = <Jobs as StateMachine>::Snapshot;
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Self::Response {

@@ -4,9 +4,9 @@ use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::host::SharedFileLog;
 use quorate::{ClientListener, Host, Node, NodeConfig, Raft};
+use quorate_tests::ClusterSetup;
+use quorate_tests::jobs::{Command, Jobs};
 use serde_json::json;
-use tests::ClusterSetup;
-use tests::jobs::{Command, Jobs};
 use tokio::net::TcpListener;
 
 use crate::json::json_output;
@@ -73,7 +73,8 @@ async fn upgrade_finalize_changes_all_groups_or_none() {
         machines.push(start(&setup, id, [0; 3]).await);
     }
     for node in &machines[0].replicas {
-        tests::wait::eventually("a write", async || node.propose(Command::Add(1)).await).await;
+        quorate_tests::wait::eventually("a write", async || node.propose(Command::Add(1)).await)
+            .await;
     }
     restart(&setup, &mut machines, 1, [1, 1, 2]).await;
     restart(&setup, &mut machines, 2, [1, 1, 2]).await;
@@ -105,7 +106,8 @@ async fn upgrade_finalize_changes_all_groups_or_none() {
     let endpoints = restart(&setup, &mut machines, 3, [1, 1, 2]).await;
     let done = "Group 8: Version 2 is agreed.\n";
     run_until(&endpoints, "upgrade finalize --yes", done).await;
-    tests::wait::eventually("all agreements", async || agreed(&machines) == [1, 1, 2]).await;
+    quorate_tests::wait::eventually("all agreements", async || agreed(&machines) == [1, 1, 2])
+        .await;
     assert_eq!(run_until(&endpoints, "upgrade finalize", done).await.0, 0);
     let status = json_output(&endpoints, "--group 8 upgrade").await;
     assert_eq!(

@@ -56,5 +56,5 @@ async fn durations_and_sizes_take_units() {
 #[cfg(all(feature = "raft", feature = "multi-paxos", feature = "paxos"))]
 #[test]
 fn reference_of_flags_is_current() {
-    tests::flag_reference::assert_flags_current("quorate", "quorate", QUORATE, |_| true);
+    quorate_tests::flag_reference::assert_flags_current("quorate", "quorate", QUORATE, |_| true);
 }

@@ -21,7 +21,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Failure, LogTime, Snapshot};
+use quorate_consensus_api::{Failure, LogTime, Snapshot};
 
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;

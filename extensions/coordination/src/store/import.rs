@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::Failure;
+use quorate_consensus_api::Failure;
 
 use crate::contents::Contents;
 use crate::event::Event;

@@ -25,8 +25,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::LogTime;
 use imbl::{OrdMap, OrdSet};
+use quorate_consensus_api::LogTime;
 
 use crate::lease_id::LeaseId;
 use crate::mutation::mutated;

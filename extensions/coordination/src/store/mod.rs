@@ -17,7 +17,7 @@ mod write_txn;
 use std::io::Read;
 use std::time::Duration;
 
-use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
+use quorate_consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 
 use crate::command::{Answer, Command, Done};
 use crate::contents::Contents;

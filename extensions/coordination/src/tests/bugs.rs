@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use consensus_api::Engine;
-use paxos::Paxos;
 use quorate::Raft;
+use quorate_consensus_api::Engine;
+use quorate_paxos::Paxos;
 
 use super::properties::{self, Property};
 use super::service::Service;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::Time;
-use testkit::Random;
+use quorate_consensus_api::Time;
+use quorate_testkit::Random;
 
 use super::properties::{Findings, LOST_FIRST, NOT_EARLY};
 use crate::lease::{RENEWALS_PER_TTL, renewed_deadline};

@@ -19,11 +19,11 @@ mod watchers;
 use std::any::Any;
 use std::collections::BTreeMap;
 
-use consensus_api::Engine;
-use paxos::{MultiPaxos, MultiPaxosConfig, Paxos};
 use quorate::Raft;
-use testkit::requested_seeds;
-use testkit::simulator::{Faults, Plan, Report, Run};
+use quorate_consensus_api::Engine;
+use quorate_paxos::{MultiPaxos, MultiPaxosConfig, Paxos};
+use quorate_testkit::requested_seeds;
+use quorate_testkit::simulator::{Faults, Plan, Report, Run};
 
 use self::service::Service;
 

@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use super::model::Model;
 use super::properties::{Findings, READS, RESPONSES, STATES};

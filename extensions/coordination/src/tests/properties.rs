@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use testkit::simulator::Violation;
+use quorate_testkit::simulator::Violation;
 
 /// A checked property, identified by the text that a violation reports.
 pub(super) type Property = &'static str;

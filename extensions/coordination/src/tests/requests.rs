@@ -1,7 +1,7 @@
 //! Random client requests. Few keys are used, so that requests conflict. Revisions are near the
 //! latest revision that a client knows.
 
-use testkit::Random;
+use quorate_testkit::Random;
 
 use crate::{
     Command, Condition, Delete, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction,

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{ApplyContext, NodeId, Payload, Snapshot, StateMachine, Time};
-use node::ReadLevel;
-use testkit::Random;
-use testkit::simulator::{Turn, Violation, Workload};
+use quorate_consensus_api::{ApplyContext, NodeId, Payload, Snapshot, StateMachine, Time};
+use quorate_node::ReadLevel;
+use quorate_testkit::Random;
+use quorate_testkit::simulator::{Turn, Violation, Workload};
 
 use super::holders::Holders;
 use super::order::{Order, Replica};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use consensus_api::{NodeId, Time};
-use testkit::Random;
+use quorate_consensus_api::{NodeId, Time};
+use quorate_testkit::Random;
 
 use super::model::Model;
 use super::order::{Order, Replica};

@@ -7,8 +7,8 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use consensus_api::internal::lock;
 use futures::task::AtomicWaker;
+use quorate_consensus_api::internal::lock;
 
 use crate::contents::Contents;
 use crate::event_list::EventList;

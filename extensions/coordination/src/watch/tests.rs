@@ -2,10 +2,10 @@
 
 use std::io::{self, Read};
 
-use consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 use futures::FutureExt;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use quorate_consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 
 use super::*;
 use crate::{Command, Delete, Put, Store, Transaction};

@@ -8,21 +8,21 @@ mod members;
 use bytes::Bytes;
 use quorate::engine::Engine;
 use quorate_coordination::{Coordination, KeyRange, RangeQuery, Store};
-use tests::ClusterSetup;
-use tests::wait::eventually;
+use quorate_tests::ClusterSetup;
+use quorate_tests::wait::eventually;
 
 /// Generates a test for each listed function and each engine, with a timeout of 2 minutes.
 macro_rules! on_every_engine {
     ($($module:ident { $($test:ident),+ $(,)? })+) => {
         on_every_engine!(raft, quorate::Raft: $($module { $($test),+ })+);
-        on_every_engine!(multi_paxos, paxos::MultiPaxos: $($module { $($test),+ })+);
-        on_every_engine!(leaderless_paxos, paxos::Paxos: $($module { $($test),+ })+);
+        on_every_engine!(multi_paxos, quorate_paxos::MultiPaxos: $($module { $($test),+ })+);
+        on_every_engine!(leaderless_paxos, quorate_paxos::Paxos: $($module { $($test),+ })+);
     };
     ($name:ident, $engine:ty: $($module:ident { $($test:ident),+ })+) => {
         mod $name {
             $($(#[test]
             fn $test() {
-                tests::in_time(120, super::$module::$test::<$engine>());
+                quorate_tests::in_time(120, super::$module::$test::<$engine>());
             })+)+
         }
     };

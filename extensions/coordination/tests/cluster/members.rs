@@ -5,7 +5,7 @@ use quorate_coordination::{
     Command, Condition, Coordination, Done, Error, KeyRange, Put, RangeQuery, Refusal, Revision,
     Store, Transaction,
 };
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 
 use crate::{settings, start, until_count};
 

@@ -8,7 +8,7 @@ use quorate::config::FileLogConfig;
 use quorate::transport::Secret;
 use quorate::{FileLog, Node, Raft, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
-use tests::sum::Sum;
+use quorate_tests::sum::Sum;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

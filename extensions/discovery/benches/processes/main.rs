@@ -16,10 +16,10 @@ mod relay;
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
+use quorate_tests::ports::free_ports;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
-use tests::ports::free_ports;
 
 use median::median;
 use process::{Process, number};

@@ -15,9 +15,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::NodeId;
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::program_name;
+use quorate_consensus_api::NodeId;
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::program_name;
 
 use crate::datagram::JoinRequest;
 use crate::diagnosis::{OPEN_UDP, list};

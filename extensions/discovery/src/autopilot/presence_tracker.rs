@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::Index;
+use quorate_consensus_api::Index;
 
 use crate::presence::Presence;
 

@@ -6,10 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use consensus_api::health::Condition;
-use consensus_api::{ConnectionState, Error, Index, Membership, NodeId, Role, StateMachine};
-use node::internal::NodeInternals;
-use node::{HealthCheckGuard, Node, Status};
+use quorate_consensus_api::health::Condition;
+use quorate_consensus_api::{
+    ConnectionState, Error, Index, Membership, NodeId, Role, StateMachine,
+};
+use quorate_node::internal::NodeInternals;
+use quorate_node::{HealthCheckGuard, Node, Status};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use consensus_api::ClusterId;
-use consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::ClusterId;
+use quorate_consensus_api::health::{Condition, ProblemKind};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 

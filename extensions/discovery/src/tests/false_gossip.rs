@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use quorate::runtime::Role;
 use quorate::{Node, NodeId, Raft};
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, TcpNetwork};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use tests::jobs::{Command, Jobs};
-use tests::wait::eventually;
-use tests::{ClusterSetup, TcpNetwork};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{ClusterId, NodeId};
+use quorate_consensus_api::{ClusterId, NodeId};
 use rand::RngExt as _;
 
 use crate::autopilot::task::POLL_INTERVAL;

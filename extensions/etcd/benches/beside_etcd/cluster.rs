@@ -8,9 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_network::{Link, Network};
+use quorate_tests::process::{Process, with_data_limit};
+use quorate_tests::small_disk::SmallDisk;
 use tempfile::TempDir;
-use tests::process::{Process, with_data_limit};
-use tests::small_disk::SmallDisk;
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;

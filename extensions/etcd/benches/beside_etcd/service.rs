@@ -9,7 +9,6 @@ use std::{env, thread};
 
 use bytes::Bytes;
 use clap::Parser;
-use program::{LogFormat, Logging};
 use quorate::admin::AdminClient;
 use quorate::config::ClientListenerConfig;
 use quorate::runtime::Role;
@@ -17,6 +16,7 @@ use quorate::{
     ApplyContext, FileLog, MultiPaxos, Node, NodeId, Paxos, Queryable, Raft, StateMachine, Tcp,
     snapshot_with_serde,
 };
+use quorate_program::{LogFormat, Logging};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 

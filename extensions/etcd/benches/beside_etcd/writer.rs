@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::internal::lock;
 use quorate::client::{ClientReply, ClientRequest, Endpoint, Remote};
 use quorate::config::ClientConfig;
 use quorate::machine::Index;
 use quorate::{Error, NodeId, ReadLevel};
+use quorate_consensus_api::internal::lock;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 

@@ -1,6 +1,6 @@
 //! [`Caller`], the identity behind a request, and the authorization checks.
 
-use coordination::{Command, KeyRange, LeaseId, Store, Touch, Transaction};
+use quorate_coordination::{Command, KeyRange, LeaseId, Store, Touch, Transaction};
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::{AccountRefusal, Accounts, ROOT, User};

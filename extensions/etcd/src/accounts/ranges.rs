@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
-use coordination::KeyRange;
+use quorate_coordination::KeyRange;
 
 /// A set of keys, as a map from the inclusive start of each range to its exclusive end (`None` if
 /// unbounded). Overlapping and adjacent ranges are merged, so a range that is covered at all is

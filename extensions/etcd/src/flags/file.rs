@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::slice;
 
-use program::Explanation;
+use quorate_program::Explanation;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::table::{self, Entry};
@@ -63,7 +63,7 @@ impl Flags {
     pub(super) fn read_file(&mut self, path: &str) -> Result<(), Explanation> {
         let bytes =
             std::fs::read(path).map_err(|error| format!("--config-file={path}: {error}"))?;
-        let text = credentials::saved::text(&bytes).ok_or_else(|| {
+        let text = quorate_net::saved::text(&bytes).ok_or_else(|| {
             Explanation::new(format!("--config-file={path}: the file is not text"))
                 .with_remedy("save it as UTF-8")
         })?;

@@ -1,7 +1,7 @@
 //! The limits of requests, and the limits of the node that follow from them.
 
-use program::size;
 use quorate_etcd::ServerConfig;
+use quorate_program::size;
 
 use super::Flags;
 

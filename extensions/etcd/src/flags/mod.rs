@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use ports::Port;
-use program::{Explanation, LogFormat, Logging};
+use quorate_program::{Explanation, LogFormat, Logging};
 pub use recovery::RestoreFlags;
 pub use settings::{EngineChoice, Settings};
 use table::{Effect, TABLE};

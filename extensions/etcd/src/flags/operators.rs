@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use program::{Explanation, address};
+use quorate_program::{Explanation, address};
 
 use super::Flags;
 

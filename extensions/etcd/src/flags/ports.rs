@@ -2,8 +2,8 @@
 
 use std::net::SocketAddrV6;
 
-use program::Explanation;
 use quorate_etcd::Protocols;
+use quorate_program::Explanation;
 
 use super::Flags;
 use super::url::{address, is_encrypted, list};

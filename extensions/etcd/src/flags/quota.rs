@@ -1,6 +1,6 @@
 //! Parses `--quota-backend-bytes`.
 
-use program::size;
+use quorate_program::size;
 
 /// Returns the quota in bytes, or `None` for the default. As in etcd, 0 selects the default, and a
 /// negative number disables the quota.

@@ -1,8 +1,8 @@
 //! The flags of recovery: [`RecoveryFlags`] for a start, and [`RestoreFlags`] for the command
 //! `restore`.
 
-use program::Explanation;
 use quorate::offline::Until;
+use quorate_program::Explanation;
 
 use super::{Flags, is_off, is_on, table};
 

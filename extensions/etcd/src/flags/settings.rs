@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use program::{Explanation, duration, size};
 use quorate::{NodeConfig, NodeId};
 use quorate_etcd::{Announcement, Retention, ServerConfig, member_id};
+use quorate_program::{Explanation, duration, size};
 
 use super::Flags;
 use super::limits::{COMMAND_BYTES_MAX, with_limits};
@@ -222,7 +222,7 @@ fn initial_cluster(
     };
     // A member may be listed several times, once for each of its URLs.
     let mut members: Vec<(String, Vec<String>)> = Vec::new();
-    for part in program::list::split(flags.value("initial-cluster")) {
+    for part in quorate_program::list::split(flags.value("initial-cluster")) {
         let Some((listed, url)) = part.split_once('=') else {
             return Err(
                 Explanation::new(format!("--initial-cluster: {part:?} has no name"))

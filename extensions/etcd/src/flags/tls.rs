@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use program::Explanation;
 use quorate_etcd::{PeerTlsConfig, TlsConfig};
+use quorate_program::Explanation;
 
 use super::Flags;
 use super::ports::Port;
@@ -264,7 +264,7 @@ impl TlsFlags<'_> {
     fn restrict_versions(&mut self, config: &mut TlsConfig) -> Result<(), Explanation> {
         config.allows_tls12 = self.is_tls12("tls-min-version");
         config.allows_tls13 = !self.is_tls12("tls-max-version");
-        config.cipher_suites = program::list::split(self.flags.value("cipher-suites"));
+        config.cipher_suites = quorate_program::list::split(self.flags.value("cipher-suites"));
         if !config.allows_tls12 && !config.allows_tls13 {
             return Err(
                 Explanation::new("--tls-min-version is above --tls-max-version")

@@ -1,7 +1,7 @@
 //! Parses and normalizes the URLs in flags.
 
-use program::Explanation;
 use quorate::transport::Address;
+use quorate_program::Explanation;
 
 /// The start of the address of a Unix socket.
 const UNIX: &str = "unix://";
@@ -11,7 +11,7 @@ const UNIX: &str = "unix://";
 /// # Errors
 /// A message that names the flag and the URL.
 pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Explanation> {
-    let urls = program::list::split(text);
+    let urls = quorate_program::list::split(text);
     let is_listener = flag.starts_with("listen-");
     let urls = urls
         .iter()
@@ -46,8 +46,8 @@ fn normalize(url: &str, is_listener: bool) -> Result<String, String> {
     };
     let address = match rest.parse::<Address>() {
         Ok(address) => address.to_string(),
-        Err(_) if is_listener => program::address::listen(rest)?,
-        Err(_) => program::address::advertised(rest)?,
+        Err(_) if is_listener => quorate_program::address::listen(rest)?,
+        Err(_) => quorate_program::address::advertised(rest)?,
     };
     Ok(format!("{scheme}://{}", address.to_ascii_lowercase()))
 }

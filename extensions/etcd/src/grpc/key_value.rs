@@ -1,7 +1,7 @@
 //! [`KeyValueEncoder`]: encodes a pair of the store as the protobuf message `KeyValue`.
 
-use coordination::KeyValue;
 use prost::encoding::{WireType, encoded_len_varint, key_len};
+use quorate_coordination::KeyValue;
 
 // The field numbers of the message `KeyValue`.
 const KEY: u32 = 1;

@@ -9,10 +9,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::{HeaderMap, Response};
-use node::internal::{Buckets, Exposition, Histogram, MetricValue};
+use quorate_consensus_api::internal::lock;
+use quorate_node::internal::{Buckets, Exposition, Histogram, MetricValue};
 use tonic::body::Body;
 use tonic::{Code, Status};
 

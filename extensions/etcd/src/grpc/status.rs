@@ -1,8 +1,8 @@
 //! Errors with etcd's gRPC codes and texts. Clients compare the texts exactly, and decide by the
 //! code whether to retry.
 
-use coordination::{Done, Refusal};
 use quorate::Error;
+use quorate_coordination::{Done, Refusal};
 use tonic::{Code, Status};
 
 use crate::accounts::AccountRefusal;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use credentials::internal::{MemoryShares, RequestBudget, ResponseBudget};
-use program::resources::memory_limit_bytes;
+use quorate_net::internal::{MemoryShares, RequestBudget, ResponseBudget};
+use quorate_program::resources::memory_limit_bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 

@@ -1,9 +1,9 @@
 //! [`ChargedBody`]: the body of a request, and the charge for the memory into which it is read.
 
 use bytes::{Bytes, BytesMut};
-use credentials::internal::{RequestCharge, STALL_TIMEOUT};
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
+use quorate_net::internal::{RequestCharge, STALL_TIMEOUT};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;

@@ -1,9 +1,9 @@
 //! Counts the conditions and operations of an encoded transaction. An empty operation has 2 bytes
 //! in a message, and hundreds of bytes once it is decoded.
 
-use coordination::Refusal;
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use quorate_coordination::Refusal;
 use tonic::Status;
 
 use crate::config::ServerConfig;

@@ -11,10 +11,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use credentials::internal::{ResponseBudget, ResponsePermit};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use quorate_net::internal::{ResponseBudget, ResponsePermit};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 use tonic::Status;

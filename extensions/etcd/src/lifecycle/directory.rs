@@ -20,10 +20,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use durable::Access;
-use durable::internal::LockedFile;
-use program::Explanation;
 use quorate::storage::StoppedLog;
+use quorate_durable::Access;
+use quorate_durable::internal::LockedFile;
+use quorate_program::Explanation;
 
 use super::format::decode_origin;
 use super::origin::Origin;
@@ -50,7 +50,8 @@ impl DataDirectory {
     /// # Errors
     /// If the directory cannot be created, or another process uses it.
     pub fn open(path: &Path, log: &Path) -> Result<Self, Explanation> {
-        durable::create_directory(path, Access::OwnerOnly).map_err(|error| error.to_string())?;
+        quorate_durable::create_directory(path, Access::OwnerOnly)
+            .map_err(|error| error.to_string())?;
         let handle =
             File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?;
         // Where a directory cannot be locked, the lock of the log keeps a second member out.
@@ -153,7 +154,7 @@ impl DataDirectory {
     /// # Errors
     /// If the directory cannot be synced.
     pub fn sync(&self) -> Result<(), String> {
-        durable::sync_directory(&self.path).map_err(|error| error.to_string())
+        quorate_durable::sync_directory(&self.path).map_err(|error| error.to_string())
     }
 
     /// Removes the files of a failed restore. If a file remains, so does the mark of an incomplete
@@ -178,9 +179,9 @@ impl DataDirectory {
         // A missing disk of `--wal-dir` must not look like a completed rename.
         if !self.log.try_exists()? || self.new_log().try_exists()? {
             self.rename_log()?;
-            durable::rename(&self.new_log(), &self.log)?;
+            quorate_durable::rename(&self.new_log(), &self.log)?;
         }
-        Ok(durable::rename(
+        Ok(quorate_durable::rename(
             &self.path.join(NEW_ORIGIN),
             &self.path.join(ORIGIN),
         )?)
@@ -191,13 +192,13 @@ impl DataDirectory {
             return Ok(());
         }
         remove(&self.old_log())?;
-        Ok(durable::rename(&self.log, &self.old_log())?)
+        Ok(quorate_durable::rename(&self.log, &self.old_log())?)
     }
 
     fn write_origin(&self, name: &str, origin: &Origin) -> io::Result<()> {
         let partial = self.path.join(PARTIAL_ORIGIN);
         let content = serde_json::to_vec_pretty(origin)?;
-        Ok(durable::replace_file(
+        Ok(quorate_durable::replace_file(
             &self.path.join(name),
             &partial,
             &content,
@@ -308,7 +309,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn data_directory_is_durable_on_any_file_system() {
-        ::tests::strace::check_directory_creation(|path| {
+        ::quorate_tests::strace::check_directory_creation(|path| {
             let directory = DataDirectory::open_for_member(path, &path.join(LOG))?;
             fs::create_dir(directory.log()).unwrap();
             directory.set_log_aside()?;

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use credentials::LogThrottle;
 use quorate::machine::Index;
 use quorate::offline::Survivor;
+use quorate_net::LogThrottle;
 use tokio::time::sleep;
 
 use super::directory::DataDirectory;

@@ -11,8 +11,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use consensus_api::internal::lock;
 use quorate::offline::{NewMember, Survivor};
+use quorate_consensus_api::internal::lock;
 use quorate_etcd::State;
 
 use super::origin::successor_name;

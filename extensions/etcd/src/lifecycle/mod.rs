@@ -20,12 +20,12 @@ mod origin;
 mod peer_port;
 mod roster;
 
-use credentials::{Incoming, Secret};
-use program::{Explain, Explanation};
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::storage::StorageError;
 use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
 use quorate_etcd::{PeerTls, Server, State};
+use quorate_net::{Incoming, Secret};
+use quorate_program::{Explain, Explanation};
 
 pub use self::directory::DataDirectory;
 use self::log_replay::LogReplay;

@@ -10,10 +10,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use program::Explanation;
 use quorate::transport::ConnectionState;
 use quorate::{Node, NodeId, Status};
 use quorate_etcd::State;
+use quorate_program::Explanation;
 use tokio::time::sleep;
 
 use super::directory::DataDirectory;

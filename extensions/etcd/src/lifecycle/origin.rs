@@ -1,9 +1,9 @@
 //! [`Origin`]: the identity of a member, and the peers that it starts with.
 
-use consensus_api::ClusterName;
-use program::Explanation;
 use quorate::NodeId;
+use quorate_consensus_api::ClusterName;
 use quorate_etcd::member_id;
+use quorate_program::Explanation;
 use serde::{Deserialize, Serialize};
 
 use crate::flags::Settings;

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use credentials::internal::{AcceptLoop, ConnectionLimit};
-use credentials::{ByteStream, Incoming};
 use quorate::{Node, NodeId};
 use quorate_etcd::{Server, State};
+use quorate_net::internal::{AcceptLoop, ConnectionLimit};
+use quorate_net::{ByteStream, Incoming};
 use tokio::time::timeout;
 
 use super::roster::{Response, Roster, RosterProtocol};

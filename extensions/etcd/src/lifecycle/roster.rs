@@ -16,12 +16,12 @@ use std::fmt::Display;
 use std::io;
 use std::time::Duration;
 
-use consensus_api::ClusterId;
-use credentials::{ByteStream, Dialer, Key, PROOF_BYTES, Secret, Side};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate::NodeId;
+use quorate_consensus_api::ClusterId;
 use quorate_etcd::PeerTls;
+use quorate_net::{ByteStream, Dialer, Key, PROOF_BYTES, Secret, Side};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;

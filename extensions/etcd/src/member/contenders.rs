@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use coordination::Revision;
+use quorate_coordination::Revision;
 
 /// The contenders (clients that wait for a lock or an election) on this member, by their key
 /// `NAME/LEASE` in the wait queue.

@@ -17,11 +17,13 @@ use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
-use coordination::{Contents, Done, KeyRange, Revision, Transaction, TransactionAnswer, Watches};
-use credentials::internal::LoadShedder;
 use quorate::machine::Index;
 use quorate::{Error, Node, NodeId, ReadLevel, Status as NodeStatus};
+use quorate_consensus_api::internal::lock;
+use quorate_coordination::{
+    Contents, Done, KeyRange, Revision, Transaction, TransactionAnswer, Watches,
+};
+use quorate_net::internal::LoadShedder;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 
@@ -265,7 +267,7 @@ impl MemberHandle {
     }
 
     /// Wraps a store command with the caller's identity.
-    pub(crate) fn command(&self, command: coordination::Command) -> Command {
+    pub(crate) fn command(&self, command: quorate_coordination::Command) -> Command {
         match &self.caller {
             Caller::Nobody => Command::Store(command),
             // A command with a caller is refused until the version with accounts is agreed.
@@ -276,7 +278,10 @@ impl MemberHandle {
 
     /// Proposes a store command on behalf of the caller, and returns its result. Permissions are
     /// checked when the command is applied.
-    pub(crate) async fn propose(&self, command: coordination::Command) -> Result<Done, Status> {
+    pub(crate) async fn propose(
+        &self,
+        command: quorate_coordination::Command,
+    ) -> Result<Done, Status> {
         if self.caller == Caller::Stranger {
             self.accounts()
                 .check_authenticated(&self.caller)
@@ -284,14 +289,14 @@ impl MemberHandle {
         }
         let _in_flight = self.admit(&command).await?;
         let measures_time = &self.shared.measures_time;
-        if matches!(command, coordination::Command::Grant { .. })
+        if matches!(command, quorate_coordination::Command::Grant { .. })
             && !measures_time.load(Ordering::Relaxed)
         {
             // Switch leases to monotonic time first, or the first lease would start on log time,
             // which follows wall clocks. The switch is refused until its version is agreed.
             match self
                 .node()
-                .propose(coordination::Command::MEASURE.into())
+                .propose(quorate_coordination::Command::MEASURE.into())
                 .await
             {
                 Ok(_) => measures_time.store(true, Ordering::Relaxed),
@@ -308,7 +313,7 @@ impl MemberHandle {
         transaction: Transaction,
     ) -> Result<TransactionAnswer, Status> {
         match self
-            .propose(coordination::Command::Transaction(transaction))
+            .propose(quorate_coordination::Command::Transaction(transaction))
             .await?
         {
             Done::Transaction(result) => Ok(result),

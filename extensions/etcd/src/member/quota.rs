@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use program::resources::memory_limit_bytes;
 use quorate::ReadLevel;
 use quorate::health::{Condition, ProblemKind};
 use quorate::internal::byte_size;
+use quorate_program::resources::memory_limit_bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tonic::Status;
@@ -103,7 +103,7 @@ impl MemberHandle {
     /// state checks again when it applies.
     pub(super) async fn admit(
         &self,
-        command: &coordination::Command,
+        command: &quorate_coordination::Command,
     ) -> Result<Option<SemaphorePermit<'_>>, Status> {
         let added_bytes = command.added_bytes_max();
         if added_bytes == 0 {
@@ -129,7 +129,7 @@ impl MemberHandle {
                     .read(ReadLevel::Linearizable, State::refuses_writes)
                     .await?)
         {
-            return Err(from_store_refusal(&coordination::Refusal::NoSpace));
+            return Err(from_store_refusal(&quorate_coordination::Refusal::NoSpace));
         }
         Ok(Some(permit))
     }

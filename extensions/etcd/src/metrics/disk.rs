@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use consensus_api::internal::lock;
-use node::internal::{Buckets, Histogram};
 use quorate::health::Findings;
 use quorate::storage::{
     Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
 };
+use quorate_consensus_api::internal::lock;
+use quorate_node::internal::{Buckets, Histogram};
 
 /// etcd's buckets for syncs and commits, in seconds.
 pub(super) static SYNC_BUCKETS: Buckets<14> = [

@@ -9,10 +9,10 @@ mod peers;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::lock;
-use node::internal::{Exposition, Histogram};
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
+use quorate_consensus_api::internal::lock;
+use quorate_node::internal::{Exposition, Histogram};
 
 use crate::metrics::disk::{MeteredLog, SYNC_BUCKETS, SyncHistogram};
 use crate::metrics::peers::{MeteredTransport, Peers};

@@ -9,15 +9,15 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use consensus_api::StoreId;
-use consensus_api::internal::lock;
-use node::internal::{Buckets, Exposition, Histogram, MetricValue};
 use quorate::NodeId;
 use quorate::health::Findings;
 use quorate::transport::{
     ConnectionState, Frame, Identity, Lane, PeerConnection, SendError, Transport, TransportError,
     TransportEvent,
 };
+use quorate_consensus_api::StoreId;
+use quorate_consensus_api::internal::lock;
+use quorate_node::internal::{Buckets, Exposition, Histogram, MetricValue};
 
 /// etcd's buckets for round trips, in seconds.
 static ROUND_TRIP_BUCKETS: Buckets<16> = [

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use credentials::TcpDialer;
-use credentials::tls::peer_lacks_tls;
 use quorate::transport::{ByteStream, Dialer, TransportError};
 use quorate_etcd::PeerTls;
+use quorate_net::TcpDialer;
+use quorate_net::tls::peer_lacks_tls;
 use tokio::net::UnixStream;
 use tonic::async_trait;
 
@@ -70,7 +70,7 @@ async fn connect(address: &str) -> io::Result<ByteStream> {
 
 #[cfg(test)]
 mod tests {
-    use ::tests::authority::Authority;
+    use ::quorate_tests::authority::Authority;
     use quorate_etcd::{PeerTlsConfig, TlsConfig};
     use tokio::net::TcpListener;
 

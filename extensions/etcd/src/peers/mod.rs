@@ -7,7 +7,6 @@ mod preamble;
 use std::sync::Arc;
 use std::time::Duration;
 
-use credentials::internal::ReloadFailures;
 use futures::StreamExt;
 use futures::stream::{select_all, unfold};
 use quorate::config::TcpConfig;
@@ -15,6 +14,7 @@ use quorate::health::{Condition, ProblemKind};
 use quorate::transport::{Incoming, Secret, Tls, TransportError};
 use quorate::{Node, NodeId, Tcp};
 use quorate_etcd::{PeerTls, State};
+use quorate_net::internal::ReloadFailures;
 use tokio::time::sleep;
 
 use crate::flags::{PeerEncryption, PeerTlsSettings, Port, Settings, socket_path};

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use credentials::ByteStream;
+use quorate_net::ByteStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// The first bytes of a query. Neither a frame of the transport nor a TLS record begins with its

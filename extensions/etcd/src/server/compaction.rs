@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use coordination::{Command, Revision};
+use quorate_coordination::{Command, Revision};
 use tokio::time::{Instant, sleep};
 
 use crate::member::MemberHandle;

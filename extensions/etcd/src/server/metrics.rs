@@ -1,9 +1,9 @@
 //! The page `/metrics`: the series of etcd's alert rules and dashboard, and the gauges of the
 //! health model.
 
-use node::internal::{Exposition, MetricValue, NodeInternals};
-use program::usage::Usage;
 use quorate::runtime::Role;
+use quorate_node::internal::{Exposition, MetricValue, NodeInternals};
+use quorate_program::usage::Usage;
 use tokio::task::spawn_blocking;
 
 use crate::member::availability::has_leader;

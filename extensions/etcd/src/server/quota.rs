@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use program::resources::memory_limit_bytes;
 use quorate::internal::byte_size;
+use quorate_program::resources::memory_limit_bytes;
 use tokio::time::sleep;
 
 use crate::member::MemberHandle;

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use coordination::{Command, LeaseId};
 use quorate::{NodeId, ReadLevel};
+use quorate_coordination::{Command, LeaseId};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;

@@ -3,8 +3,8 @@
 //! *Log time* is the timestamp of a log entry, which is equal on all members. The *lease clock* is
 //! the replicated time by which leases expire. A *tick* is a command that only advances log time.
 
-use coordination::{Command, Ticker};
 use quorate::Error;
+use quorate_coordination::{Command, Ticker};
 use tokio::time::{Instant, sleep};
 
 use crate::member::{LOCAL, MemberHandle};

@@ -7,14 +7,14 @@ mod verifier;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::health::Findings;
-use consensus_api::internal::lock;
-use credentials::internal::ReloadFailures;
-use credentials::tls::{
+use quorate::transport::TransportError;
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::internal::lock;
+use quorate_net::internal::ReloadFailures;
+use quorate_net::tls::{
     Certificate, CertificateAudit, CertificateUsage, Source, common_name, read,
 };
-use credentials::{ByteStream, RefusalLog};
-use quorate::transport::TransportError;
+use quorate_net::{ByteStream, RefusalLog};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::ParsedCertificate;
@@ -247,7 +247,7 @@ fn read_certificate(
 mod tests {
     use std::fs;
 
-    use ::tests::authority::Authority;
+    use ::quorate_tests::authority::Authority;
 
     use super::*;
 

@@ -3,11 +3,11 @@
 //! An [`Announcement`] is the name and the URLs of a member. The membership has only IDs and peer
 //! addresses, so the state machine replicates the announcements.
 
-use coordination::Done;
-use node::internal::NodeInternals;
 use quorate::admin::Membership;
 use quorate::transport::{Address, ConnectionState};
 use quorate::{Error, NodeId, ReadLevel};
+use quorate_coordination::Done;
+use quorate_node::internal::NodeInternals;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_admin_error, from_node_error};
@@ -235,7 +235,7 @@ impl MemberHandle {
 
     /// Returns the header for membership responses, which have no revision.
     fn header_of_members(&self) -> Option<ResponseHeader> {
-        self.header(coordination::Revision::ZERO)
+        self.header(quorate_coordination::Revision::ZERO)
     }
 
     /// Replicates a member's name and URLs. `None` deletes them.

@@ -5,10 +5,10 @@
 
 use std::pin::Pin;
 
-use coordination::{Command, Done, LeaseId, Ticker};
 use futures::{Stream, StreamExt};
-use node::internal::NodeInternals;
 use quorate::ReadLevel;
+use quorate_coordination::{Command, Done, LeaseId, Ticker};
+use quorate_node::internal::NodeInternals;
 use tokio::time::sleep;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 

@@ -2,10 +2,10 @@
 
 use std::pin::Pin;
 
-use coordination::Revision;
 use futures::Stream;
 use quorate::health::Severity;
 use quorate::{NodeId, ReadLevel};
+use quorate_coordination::Revision;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_admin_error, from_store_refusal, too_many_requests};
@@ -198,7 +198,7 @@ impl MemberHandle {
     async fn hash_at(
         &self,
         revision: Option<Revision>,
-    ) -> Result<(u32, coordination::Contents), Status> {
+    ) -> Result<(u32, quorate_coordination::Contents), Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let contents = self.contents(LOCAL).await?;
         let hashed = self.scan_pool().run(move || {

@@ -1,8 +1,8 @@
 //! [`State::into_restored`] and [`State::bump_revision`]: prepare a state for a new cluster, and
 //! move it past the revisions that clients have seen.
 
-use coordination::{Import, KeyValue, Revision, Store};
 use quorate::machine::Failure;
+use quorate_coordination::{Import, KeyValue, Revision, Store};
 
 use crate::state::State;
 

@@ -4,8 +4,8 @@ use std::iter;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordination::{Event, Export, Revision, Store};
 use prost::Message;
+use quorate_coordination::{Event, Export, Revision, Store};
 
 use super::bolt::Bucket;
 use super::schema::{self, Lease, RevisionKey, Role, User};

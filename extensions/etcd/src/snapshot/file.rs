@@ -10,8 +10,8 @@
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
-use consensus_api::ClusterName;
 use quorate::backup::write_backup;
+use quorate_consensus_api::ClusterName;
 use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;

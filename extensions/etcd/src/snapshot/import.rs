@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek};
 
-use coordination::{Import, KeyValue, LeaseId, Revision, Store};
 use prost::Message;
+use quorate_coordination::{Import, KeyValue, LeaseId, Revision, Store};
 use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;

@@ -1,8 +1,8 @@
 //! The buckets of etcd's database and their records. They are the same in etcd 3.4 to 3.6.
 
 use bytes::{Buf, BufMut, Bytes};
-use coordination::Revision;
 use prost::Message;
+use quorate_coordination::Revision;
 
 use crate::wire::{Permission, UserAddOptions};
 

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordination::Store;
 use futures::{Stream, stream};
 use quorate::ReadLevel;
 use quorate::machine::Index;
+use quorate_coordination::Store;
 use sha2::{Digest, Sha256};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;

@@ -4,16 +4,16 @@
 use std::io::Cursor;
 
 use bytes::Bytes;
-use consensus_api::Prng;
-use coordination::{
-    Command, Delete, Event, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction,
-};
 use prost::Message;
 use quorate::admin::NewCluster;
 use quorate::backup::{BackupInfo, restore_backup};
 use quorate::local::MemoryLog;
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{ApplyContext, NodeId, Raft, StateMachine};
+use quorate_consensus_api::Prng;
+use quorate_coordination::{
+    Command, Delete, Event, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction,
+};
 use sha2::{Digest, Sha256};
 
 use super::bolt::{Bucket, Reader, Writer};

@@ -9,8 +9,8 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use coordination::StoreSnapshot;
 use quorate::machine::{Failure, LogTime, Payload, Snapshot};
+use quorate_coordination::StoreSnapshot;
 
 use crate::accounts::Accounts;
 use crate::state::quotas::Quotas;

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::BytesMut;
-use coordination::{Done, Store, Watches};
 use quorate::machine::{Failure, LogTime};
 use quorate::{ApplyContext, NodeId, Queryable, StateMachine};
+use quorate_coordination::{Done, Store, Watches};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -179,11 +179,11 @@ pub struct Announcement {
 #[non_exhaustive]
 pub enum Command {
     /// A store command from an anonymous caller.
-    Store(coordination::Command),
+    Store(quorate_coordination::Command),
     /// Sets a member's announcement. `None` deletes it, after the member was removed.
     Announce(NodeId, Option<Announcement>),
     /// A store command from this caller.
-    As(Caller, coordination::Command),
+    As(Caller, quorate_coordination::Command),
     /// An account change from this caller.
     Account(Caller, AccountChange),
     /// Raises an alarm.
@@ -203,13 +203,13 @@ pub type Answer = Result<Done, Refusal>;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Refusal {
     /// The store rejected the command.
-    Store(coordination::Refusal),
+    Store(quorate_coordination::Refusal),
     /// The caller is not authorized, or the account change is invalid.
     Account(AccountRefusal),
 }
 
-impl From<coordination::Command> for Command {
-    fn from(command: coordination::Command) -> Self {
+impl From<quorate_coordination::Command> for Command {
+    fn from(command: quorate_coordination::Command) -> Self {
         Self::Store(command)
     }
 }
@@ -235,7 +235,7 @@ impl State {
     }
 
     /// Returns true if all members can apply quotas, extensions of tokens and
-    /// [`coordination::Command::Expire`].
+    /// [`quorate_coordination::Command::Expire`].
     pub(crate) const fn has_limits(&self) -> bool {
         self.version >= LIMITS
     }
@@ -274,10 +274,10 @@ impl State {
         &mut self,
         at: ApplyContext,
         caller: &Caller,
-        command: coordination::Command,
+        command: quorate_coordination::Command,
     ) -> Answer {
         let alarm = self.quotas.alarm();
-        let is_compaction = matches!(command, coordination::Command::Compact(_));
+        let is_compaction = matches!(command, quorate_coordination::Command::Compact(_));
         let answer = match self.admit(caller, &command) {
             // The proposing member has checked its own limit, which other members may not share.
             Ok(()) if self.has_raised_limits() => self
@@ -287,7 +287,7 @@ impl State {
             Ok(()) => self.store.apply(at, command).map_err(Refusal::Store),
             Err(refusal) => {
                 // A rejected command still advances time, so that leases expire.
-                let _ = self.store.apply(at, coordination::Command::Tick);
+                let _ = self.store.apply(at, quorate_coordination::Command::Tick);
                 Err(refusal)
             }
         };
@@ -306,7 +306,11 @@ impl State {
     }
 
     /// Checks the caller's permissions, and then the quota.
-    fn admit(&mut self, caller: &Caller, command: &coordination::Command) -> Result<(), Refusal> {
+    fn admit(
+        &mut self,
+        caller: &Caller,
+        command: &quorate_coordination::Command,
+    ) -> Result<(), Refusal> {
         self.accounts
             .check(caller, command, &self.store)
             .map_err(Refusal::Account)?;
@@ -314,7 +318,7 @@ impl State {
         if added_bytes > 0
             && (self.refuses_writes() || !self.quotas.admit(self.size_bytes(), added_bytes))
         {
-            return Err(Refusal::Store(coordination::Refusal::NoSpace));
+            return Err(Refusal::Store(quorate_coordination::Refusal::NoSpace));
         }
         Ok(())
     }
@@ -446,8 +450,8 @@ impl StateMachine for State {
     fn version_needed(command: &Command) -> u32 {
         match command {
             Command::Account(_, AccountChange::ReplaceKey { .. }) => KEY_REPLACEMENT,
-            Command::Store(coordination::Command::Transaction(transaction))
-            | Command::As(_, coordination::Command::Transaction(transaction))
+            Command::Store(quorate_coordination::Command::Transaction(transaction))
+            | Command::As(_, quorate_coordination::Command::Transaction(transaction))
                 if transaction.exceeds_default_limit() =>
             {
                 RAISED_LIMITS
@@ -459,11 +463,11 @@ impl StateMachine for State {
             }
             Command::SetQuota(..)
             | Command::ExtendTokens(_)
-            | Command::Store(coordination::Command::Expire { .. }) => LIMITS,
+            | Command::Store(quorate_coordination::Command::Expire { .. }) => LIMITS,
             Command::As(..) | Command::Account(..) => ACCOUNTS,
             Command::Raise(_)
             | Command::Disarm(_)
-            | Command::Store(coordination::Command::Elapsed { .. }) => ALARMS,
+            | Command::Store(quorate_coordination::Command::Elapsed { .. }) => ALARMS,
             Command::Store(_) | Command::Announce(..) => 0,
         }
     }

@@ -1,7 +1,7 @@
 //! Tests of each snapshot format, and of rejected commands.
 
-use coordination::{LeaseId, Put, Transaction};
 use quorate::machine::{Index, Snapshot};
+use quorate_coordination::{LeaseId, Put, Transaction};
 
 use super::*;
 use crate::accounts::{Access, Hidden};
@@ -15,7 +15,7 @@ fn filled() -> State {
     };
     let put = Transaction::new().then(Put::new("a", "1"));
     state
-        .apply(at, coordination::Command::Transaction(put).into())
+        .apply(at, quorate_coordination::Command::Transaction(put).into())
         .unwrap();
     let announcement = Announcement {
         name: "n1".to_owned(),
@@ -157,7 +157,8 @@ fn snapshot_from_version_before_accounts_round_trips() {
 #[test]
 fn rejected_command_only_advances_time() {
     let mut state = with_accounts();
-    let put = || coordination::Command::Transaction(Transaction::new().then(Put::new("b", "1")));
+    let put =
+        || quorate_coordination::Command::Transaction(Transaction::new().then(Put::new("b", "1")));
     let at = |time| ApplyContext {
         index: Index(3),
         offset: 0,
@@ -167,7 +168,7 @@ fn rejected_command_only_advances_time() {
         user: "ann".to_owned(),
     };
     let before = state.store.contents().revision();
-    let grant = coordination::Command::Grant {
+    let grant = quorate_coordination::Command::Grant {
         lease: Some(LeaseId(7)),
         ttl_seconds: 2,
     };
@@ -210,13 +211,13 @@ fn timer_of_store_ends_expired_leases_despite_accounts() {
         time: LogTime(0),
     };
     state
-        .apply(at, coordination::Command::MEASURE.into())
+        .apply(at, quorate_coordination::Command::MEASURE.into())
         .unwrap();
     for _ in 0..150 {
         state
             .apply(
                 at,
-                coordination::Command::Grant {
+                quorate_coordination::Command::Grant {
                     lease: None,
                     ttl_seconds: 2,
                 }
@@ -229,7 +230,7 @@ fn timer_of_store_ends_expired_leases_despite_accounts() {
         state
             .apply(
                 at,
-                coordination::Command::Elapsed {
+                quorate_coordination::Command::Elapsed {
                     since_ms: u64::MAX,
                     waited_ms: 100,
                 }
@@ -247,11 +248,11 @@ const AT: ApplyContext = ApplyContext {
     offset: 0,
     time: LogTime(0),
 };
-const NO_SPACE: Answer = Err(Refusal::Store(coordination::Refusal::NoSpace));
+const NO_SPACE: Answer = Err(Refusal::Store(quorate_coordination::Refusal::NoSpace));
 
 fn put(state: &mut State, bytes: usize) -> Answer {
     let put = Transaction::new().then(Put::new("a", vec![0; bytes]));
-    state.apply(AT, coordination::Command::Transaction(put).into())
+    state.apply(AT, quorate_coordination::Command::Transaction(put).into())
 }
 
 fn restored(state: &State) -> State {
@@ -299,7 +300,7 @@ fn quota_exceeded_rejects_puts_and_grants_until_compaction() {
     assert_eq!(
         state.apply(
             AT,
-            coordination::Command::Grant {
+            quorate_coordination::Command::Grant {
                 lease: None,
                 ttl_seconds: 9
             }
@@ -307,21 +308,24 @@ fn quota_exceeded_rejects_puts_and_grants_until_compaction() {
         ),
         NO_SPACE
     );
-    let delete = Transaction::new().then(coordination::Delete::new("a"));
+    let delete = Transaction::new().then(quorate_coordination::Delete::new("a"));
     state
-        .apply(AT, coordination::Command::Transaction(delete).into())
+        .apply(
+            AT,
+            quorate_coordination::Command::Transaction(delete).into(),
+        )
         .unwrap();
     state
         .apply(
             AT,
-            coordination::Command::Compact(coordination::Revision(4)).into(),
+            quorate_coordination::Command::Compact(quorate_coordination::Revision(4)).into(),
         )
         .unwrap();
     assert_eq!(put(&mut state, 0), NO_SPACE, "too little was freed");
     state
         .apply(
             AT,
-            coordination::Command::Compact(state.store.contents().revision()).into(),
+            quorate_coordination::Command::Compact(state.store.contents().revision()).into(),
         )
         .unwrap();
     assert!(state.watches().limits().alarms.is_empty());
@@ -402,13 +406,14 @@ fn token_extension_survives_restore_and_revives_no_token() {
 }
 
 fn delete_all() -> Command {
-    let delete = coordination::Delete::new(coordination::KeyRange::all());
-    coordination::Command::Transaction(Transaction::new().then(delete.return_previous())).into()
+    let delete = quorate_coordination::Delete::new(quorate_coordination::KeyRange::all());
+    quorate_coordination::Command::Transaction(Transaction::new().then(delete.return_previous()))
+        .into()
 }
 
 #[test]
 fn large_delete_and_negative_grant_are_refused_until_upgrade() {
-    let grant = Command::Store(coordination::Command::Grant {
+    let grant = Command::Store(quorate_coordination::Command::Grant {
         lease: Some(LeaseId(-5)),
         ttl_seconds: 9,
     });
@@ -438,11 +443,11 @@ fn full_quota_clears_by_one_delete_and_its_compaction() {
             .unwrap();
         let is_full = (0..5_000).any(|number| {
             let put = Transaction::new().then(Put::new(number.to_string(), "1"));
-            state.apply(AT, coordination::Command::Transaction(put).into()) == NO_SPACE
+            state.apply(AT, quorate_coordination::Command::Transaction(put).into()) == NO_SPACE
         });
         assert!(is_full);
         state.apply(AT, delete_all()).unwrap();
-        let compact = coordination::Command::Compact(state.store.contents().revision());
+        let compact = quorate_coordination::Command::Compact(state.store.contents().revision());
         state.apply(AT, compact.into()).unwrap();
         assert_eq!(put(&mut restored(&state), 1).is_ok(), has_room, "{version}");
     }
@@ -455,7 +460,7 @@ fn state_with_many_keys_may_block_also_after_their_delete() {
         assert!(!state.may_block());
         let put = Transaction::new().then(Put::new(number.to_string(), ""));
         state
-            .apply(AT, coordination::Command::Transaction(put).into())
+            .apply(AT, quorate_coordination::Command::Transaction(put).into())
             .unwrap();
     }
     assert!(state.may_block());

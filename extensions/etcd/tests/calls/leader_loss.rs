@@ -3,19 +3,19 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use coordination::{Done, LeaseId};
 use futures::{StreamExt, stream};
 use prost::Message;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{Node, NodeConfig, Raft};
+use quorate_coordination::{Done, LeaseId};
 use quorate_etcd::wire::v3electionpb::LeaderRequest;
 use quorate_etcd::wire::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchRequest,
 };
 use quorate_etcd::{Server, ServerConfig, State};
-use tests::virtual_clock::{VirtualClock, inline_config};
-use tests::wait::eventually;
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::wait::eventually;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 use tonic::client::Grpc;
@@ -193,7 +193,7 @@ async fn new_leader_renews_only_leases_that_are_about_to_end() {
     let member = &members[0];
     member.grant(1, 400).await;
     member.grant(2, 4000).await;
-    let second = coordination::Command::Elapsed {
+    let second = quorate_coordination::Command::Elapsed {
         since_ms: u64::MAX,
         waited_ms: 1000,
     };
@@ -234,7 +234,7 @@ fn start_in_virtual_time(network: &LocalNetwork) -> [Node<State>; 3] {
 
 /// Renews `lease`. Returns false if the lease has ended.
 async fn renew(node: &Node<State>, lease: LeaseId) -> bool {
-    let renewal = coordination::Command::Renew(vec![lease]);
+    let renewal = quorate_coordination::Command::Renew(vec![lease]);
     match node.propose(renewal.into()).await.unwrap().unwrap() {
         Done::Renewed { ttls_seconds, .. } => ttls_seconds != [0],
         other => panic!("{other:?}"),
@@ -251,11 +251,11 @@ async fn lease_whose_ttl_ends_during_election_survives_and_later_ends_on_time() 
         let leader = nodes[0].wait_for_leader().await.unwrap();
         let follower = nodes.iter().find(|node| node.id() != leader).unwrap();
         let lease = LeaseId(1);
-        let grant = coordination::Command::Grant {
+        let grant = quorate_coordination::Command::Grant {
             lease: Some(lease),
             ttl_seconds: 5,
         };
-        for command in [coordination::Command::MEASURE, grant] {
+        for command in [quorate_coordination::Command::MEASURE, grant] {
             follower.propose(command.into()).await.unwrap().unwrap();
         }
         sleep(Duration::from_millis(5000 - left_ms)).await;
@@ -265,7 +265,7 @@ async fn lease_whose_ttl_ends_during_election_survives_and_later_ends_on_time() 
         // The lease clock alone would end the lease after 5.7 s.
         sleep(Duration::from_millis(5500)).await;
         assert!(!renew(follower, lease).await, "{left_ms} ms were left");
-        tests::stop(nodes).await;
+        quorate_tests::stop(nodes).await;
     }
 }
 

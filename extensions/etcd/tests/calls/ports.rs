@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::first_member;
-use credentials::pem;
-use credentials::tls::{Certificate, authorities, caller};
 use quorate::{Node, NodeConfig};
 use quorate_etcd::{
     AccountChange, Caller, Command, Hidden, PortServices, Server, ServerConfig, State, Tls,
     TlsConfig,
 };
+use quorate_net::pem;
+use quorate_net::tls::{Certificate, authorities, caller};
+use quorate_tests::authority::Authority;
+use quorate_tests::wait::eventually;
 use rcgen::DnType;
 use tempfile::TempDir;
-use tests::authority::Authority;
-use tests::wait::eventually;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

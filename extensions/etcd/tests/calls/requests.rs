@@ -21,7 +21,7 @@ use quorate_etcd::wire::{
     WatchResponse,
 };
 use quorate_etcd::{Access, AccountChange, Caller, Command, State};
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 use tokio::time::timeout;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;

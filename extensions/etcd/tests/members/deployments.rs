@@ -8,7 +8,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use bytes::Bytes;
-use credentials::tls::{Certificate, authorities, caller};
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -19,10 +18,11 @@ use quorate_etcd::wire::{
     AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, RangeRequest,
     RangeResponse, RequestOp, StatusRequest, TxnRequest, UserAddOptions,
 };
+use quorate_net::tls::{Certificate, authorities, caller};
+use quorate_tests::authority::Authority;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually;
 use rcgen::DnType;
-use tests::authority::Authority;
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;

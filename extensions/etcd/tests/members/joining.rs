@@ -6,8 +6,8 @@ use std::fs;
 use quorate_etcd::wire::{
     MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest, MemberUpdateResponse,
 };
-use tests::authority::Authority;
-use tests::engines;
+use quorate_tests::authority::Authority;
+use quorate_tests::engines;
 
 use super::processes::Cluster;
 

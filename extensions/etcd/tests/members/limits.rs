@@ -8,7 +8,7 @@ use quorate_etcd::wire::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
 };
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 

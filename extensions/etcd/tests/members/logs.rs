@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use quorate_tests::ports::free_ports;
+use quorate_tests::process::run_to_end;
 use serde_json::Value;
-use tests::ports::free_ports;
-use tests::process::run_to_end;
 
 use super::processes::{Cluster, PROGRAM};
 

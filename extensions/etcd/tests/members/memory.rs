@@ -19,8 +19,8 @@ use quorate_etcd::wire::{
     PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, WatchCreateRequest,
     WatchRequest, WatchResponse,
 };
-use tests::process::with_data_limit;
-use tests::wait::eventually;
+use quorate_tests::process::with_data_limit;
+use quorate_tests::wait::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Status;

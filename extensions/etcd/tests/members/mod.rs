@@ -20,11 +20,11 @@ use quorate_etcd::wire::{
     MemberUpdateRequest, MemberUpdateResponse, PutRequest, PutResponse, WatchCreateRequest,
     WatchRequest,
 };
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 use tonic::Code;
 
 use processes::Cluster;
-use tests::authority::Authority;
+use quorate_tests::authority::Authority;
 
 /// Returns a request to watch all keys from the next revision on.
 fn everything() -> WatchRequest {
@@ -251,7 +251,10 @@ async fn token_is_valid_at_every_member_across_restarts() {
 
 #[test]
 fn reference_of_flags_is_current() {
-    tests::flag_reference::assert_flags_current("etcd", "quorate-etcd", processes::PROGRAM, |_| {
-        true
-    });
+    quorate_tests::flag_reference::assert_flags_current(
+        "etcd",
+        "quorate-etcd",
+        processes::PROGRAM,
+        |_| true,
+    );
 }

@@ -5,7 +5,7 @@ use quorate_etcd::wire::{
     AlarmRequest, AlarmResponse, AlarmType, MemberAddRequest, MemberAddResponse, PutRequest,
     PutResponse,
 };
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 
 use super::processes::Cluster;
 

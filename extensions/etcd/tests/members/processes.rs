@@ -13,10 +13,10 @@ use quorate_etcd::wire::{
     PutRequest, PutResponse, RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse,
     WatchRequest, WatchResponse,
 };
-use tests::http;
-use tests::process::{output_of, run_to_end};
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually;
+use quorate_tests::http;
+use quorate_tests::process::{output_of, run_to_end};
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};

@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use tests::engines;
+use quorate_tests::engines;
 
 use super::processes::Cluster;
 

@@ -1,8 +1,8 @@
 //! The move of a running cluster from `http://` to `https://` peer URLs.
 
 use quorate_etcd::wire::{MemberUpdateRequest, MemberUpdateResponse};
-use tests::authority::Authority;
-use tests::wait::eventually;
+use quorate_tests::authority::Authority;
+use quorate_tests::wait::eventually;
 
 use super::monitoring::value;
 use super::processes::Cluster;

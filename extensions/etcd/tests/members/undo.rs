@@ -7,9 +7,9 @@ use quorate_etcd::wire::{
     DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, LeaseGrantResponse,
     LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse,
 };
-use tests::process::output_of;
-use tests::programs::operator_tool;
-use tests::wait::eventually;
+use quorate_tests::process::output_of;
+use quorate_tests::programs::operator_tool;
+use quorate_tests::wait::eventually;
 
 use super::processes::{Cluster, PROGRAM};
 

@@ -95,7 +95,7 @@ impl CommandRunner {
         let mut failed = 0_u64;
         while let Some(line) = next_line(self.limits.request_bytes_max).await? {
             // PowerShell begins piped text with a byte order mark.
-            let reply = match inline::words(credentials::saved::without_bom(&line)) {
+            let reply = match inline::words(quorate_net::saved::without_bom(&line)) {
                 Some(words) if words.is_empty() => continue,
                 Some(words) => self.run_command(&words).await,
                 None => Reply::error(

@@ -1,6 +1,6 @@
 //! Resolves `--cluster` against existing data.
 
-use program::name;
+use quorate_program::name;
 
 use crate::cli::options::{Options, Subcommand};
 use crate::format::{resolve_in_backup, resolve_in_directory};

@@ -12,7 +12,7 @@ mod serve;
 use std::env;
 use std::process::ExitCode;
 
-use program::Explanation;
+use quorate_program::Explanation;
 
 use crate::console;
 use options::{Options, Subcommand};

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
-use program::replay::{RehearseOptions, ReplayOptions};
-use program::{Explanation, duration, node_id};
 use quorate::offline::Until;
+use quorate_program::replay::{RehearseOptions, ReplayOptions};
+use quorate_program::{Explanation, duration, node_id};
 use quorate_service::{CommonOptions, Configs, MemberOptions, Peer, settings};
 
 use crate::cli::restore::Restore;

@@ -1,12 +1,12 @@
 //! `kv unsafely-recover`: bootstraps a new cluster from a surviving member, after the majority is
 //! lost.
 
-use program::Explanation;
 use quorate::NodeId;
 use quorate::internal::{
     acceptance_flags, check_initial_member, check_new_name, check_survivor_cluster, nothing_done,
 };
 use quorate::offline::{NewMember, Survivor};
+use quorate_program::Explanation;
 
 use crate::cli::options::Recovery;
 use crate::cli::restore::next_steps;

@@ -1,9 +1,9 @@
 //! `kv replay` and `kv rehearse`: run the commands of an archive, a backup or a stopped node.
 
-use program::replay::{RehearseOptions, ReplayOptions};
-use program::{Explanation, LogFormat, Logging};
 use quorate::internal::{list_commands, select_replay};
 use quorate::offline::{Replay, Until};
+use quorate_program::replay::{RehearseOptions, ReplayOptions};
+use quorate_program::{Explanation, LogFormat, Logging};
 
 use crate::state::store::Store;
 

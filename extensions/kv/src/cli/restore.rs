@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::{Explanation, node_id};
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
 use quorate::internal::{NamedBackup, check_initial_member, check_new_name};
 use quorate::offline::NewMember;
+use quorate_program::{Explanation, node_id};
 use tokio::fs::File;
 
 use crate::console;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use program::{Explanation, systemd};
 use quorate::Status;
 use quorate::runtime::Role;
+use quorate_program::{Explanation, systemd};
 use quorate_service::{Configs, MemberOptions, MemberSetup, Peer, Termination};
 use tokio::sync::watch;
 

@@ -5,12 +5,12 @@ pub(crate) mod options;
 use std::io;
 use std::thread::{self, JoinHandle};
 
-use program::Explanation;
 use quorate::{Node, NodeId};
+use quorate_program::Explanation;
 use quorate_service::{
     BoundMember, Configs, MemberOptions, MemberSetup, Placement, Reloader, State,
 };
-use status_page::PagePassword;
+use quorate_status_page::PagePassword;
 use tokio::net::{TcpListener, TcpSocket, lookup_host};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::builder::{EnumValueParser, TypedValueParser};
 use clap::{Arg, Args, ValueEnum, value_parser};
-use program::LogOptions;
 use quorate::config::LeaderPlacement;
 use quorate::engine::EngineName;
+use quorate_program::LogOptions;
 use quorate_service::internal::describe_engine_flag;
 use quorate_service::{Configs, Engine};
 

@@ -1,6 +1,6 @@
 //! [`AdminRequest`]: a parsed ADMIN command, and a subcommand of `kv admin`.
 
-use program::node_id;
+use quorate_program::node_id;
 
 /// An operator's request. The reply is sent when the operation has completed.
 #[derive(Clone, PartialEq, Eq, Debug, clap::Subcommand)]
@@ -15,7 +15,7 @@ pub(crate) enum AdminRequest {
         #[arg(value_parser = node_id)]
         id: u64,
         /// The address at which the other members reach it, such as 10.0.0.4:7000.
-        #[arg(value_parser = program::address::advertised)]
+        #[arg(value_parser = quorate_program::address::advertised)]
         address: String,
     },
     /// Promote a learner to voter, once it has caught up.
@@ -40,7 +40,7 @@ pub(crate) enum AdminRequest {
         #[arg(value_parser = node_id)]
         id: u64,
         /// The address at which the other members reach it, such as 10.0.0.5:7000.
-        #[arg(value_parser = program::address::advertised)]
+        #[arg(value_parser = quorate_program::address::advertised)]
         address: String,
     },
     /// Take a snapshot on the contacted node. The snapshot contains every acknowledged write.

@@ -2,8 +2,8 @@
 //! error, must wait or is disconnected.
 
 use clap::Args;
-use credentials::internal::MemoryShares;
-use program::resources::memory_limit_bytes;
+use quorate_net::internal::MemoryShares;
+use quorate_program::resources::memory_limit_bytes;
 
 use crate::units::bytes;
 
@@ -57,7 +57,7 @@ fn command_bytes(text: &str) -> Result<usize, String> {
 fn count(text: &str) -> Result<usize, String> {
     at_least(
         1,
-        usize::try_from(program::size::count(text)?).unwrap_or(usize::MAX),
+        usize::try_from(quorate_program::size::count(text)?).unwrap_or(usize::MAX),
     )
 }
 

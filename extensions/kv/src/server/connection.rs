@@ -347,7 +347,7 @@ mod tests {
             Passwords::default(),
             0,
         ));
-        let session = Session::new(1, None, None, credentials::internal::Admission::default());
+        let session = Session::new(1, None, None, quorate_net::internal::Admission::default());
         let mut connection = Connection::new(empty(), sink(), session, &server);
         connection
             .input

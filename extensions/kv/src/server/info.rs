@@ -46,7 +46,7 @@ pub(crate) fn info(requested: &[Bytes], server: &Arc<Server>) -> Reply {
     );
     let memory = format!(
         "# Memory\r\nused_memory:{}\r\n",
-        program::usage::resident_bytes().unwrap_or(0)
+        quorate_program::usage::resident_bytes().unwrap_or(0)
     );
     let stats = format!(
         "# Stats\r\ntotal_connections_received:{}\r\ntotal_commands_processed:{}\r\nacl_access_denied_auth:{}\r\n",

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::mem::take;
 
 use bytes::Bytes;
-use credentials::internal::{RequestBudget, RequestCharge};
+use quorate_net::internal::{RequestBudget, RequestCharge};
 
 use crate::server::close_reason::CloseReason;
 

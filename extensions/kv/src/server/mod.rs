@@ -23,13 +23,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
-use consensus_api::internal::lock;
-use credentials::internal::{
-    Admission, ConnectionTasks, MemoryShares, PortListener, RequestBudget,
-};
-use credentials::{ByteStream, LogThrottle, RefusalLog};
 use quorate::Node;
 use quorate::client::enable_keepalive;
+use quorate_consensus_api::internal::lock;
+use quorate_net::internal::{
+    Admission, ConnectionTasks, MemoryShares, PortListener, RequestBudget,
+};
+use quorate_net::{ByteStream, LogThrottle, RefusalLog};
 use quorate_service::internal::{ListenerTls, throttled};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};

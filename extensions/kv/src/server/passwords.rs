@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use credentials::internal::{PasswordFile, PasswordFormat, PasswordList};
 use quorate::client::Permission;
+use quorate_net::internal::{PasswordFile, PasswordFormat, PasswordList};
 use quorate_service::Reloader;
 
 /// The command-line options for passwords.
@@ -80,7 +80,7 @@ fn load(
 /// Parses a command-line argument. Rejects an empty password, so that an unset shell variable
 /// cannot leave the port open.
 fn parse_password(word: &str) -> Result<PasswordList, &'static str> {
-    let bytes = credentials::saved::without_bom(word.as_bytes());
+    let bytes = quorate_net::saved::without_bom(word.as_bytes());
     if bytes.iter().all(|byte| b"\r\n".contains(byte)) {
         return Err("it is empty; leave the option out to require no password");
     }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use credentials::internal::Admission;
 use quorate::client::Permission;
+use quorate_net::internal::Admission;
 
 use crate::protocol::help;
 use crate::protocol::limits::Limits;

@@ -209,7 +209,7 @@ async fn timer_in_idle_cluster_removes_expired_keys_everywhere() {
     let nodes: [Node<Store>; 3] = local::cluster(|| initial.store.clone()).unwrap();
     for node in &nodes {
         let is_empty = async || node.read(|store| store.keys.len()).await == Ok(0);
-        ::tests::wait::eventually("the expired keys are removed", is_empty).await;
+        ::quorate_tests::wait::eventually("the expired keys are removed", is_empty).await;
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use tests::process::Process;
-use tests::wait::eventually_blocking;
+use quorate_tests::process::Process;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, MEMBERS};
 use crate::selected;

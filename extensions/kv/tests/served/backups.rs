@@ -5,9 +5,9 @@ use std::process::Command;
 
 use quorate::admin::AdminClient;
 use quorate::client::Secret;
-use tests::process::output_of;
-use tests::programs;
-use tests::wait::eventually_blocking;
+use quorate_tests::process::output_of;
+use quorate_tests::programs;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, kv};

@@ -6,9 +6,9 @@ use std::net::TcpStream;
 #[cfg(target_os = "linux")]
 use std::{thread::sleep, time::Duration};
 
-use redis::RedisResult;
 #[cfg(target_os = "linux")]
-use tests::wait::eventually_blocking;
+use quorate_tests::wait::eventually_blocking;
+use redis::RedisResult;
 
 use crate::differential::{RawConnection, encode};
 #[cfg(target_os = "linux")]

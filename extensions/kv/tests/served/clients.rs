@@ -4,8 +4,8 @@ use std::io::Read;
 use std::net::TcpStream;
 use std::thread::scope;
 
+use quorate_tests::wait::eventually_blocking;
 use redis::RedisResult;
-use tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, MEMBERS, command};
 

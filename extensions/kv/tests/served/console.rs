@@ -6,8 +6,8 @@ use std::net::{Shutdown, TcpStream};
 use std::process::{Command, Stdio};
 use std::thread;
 
-use tests::process::Process;
-use tests::wait::eventually_blocking;
+use quorate_tests::process::Process;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::Cluster;
 
@@ -184,6 +184,6 @@ fn idle_client_gets_keepalive_probes() {
     let [server, client] =
         [client.peer_addr(), client.local_addr()].map(|end| end.expect("the socket is connected"));
     eventually_blocking("its connection to be probed", || {
-        tests::keepalive::is_probed(server, client)
+        quorate_tests::keepalive::is_probed(server, client)
     });
 }

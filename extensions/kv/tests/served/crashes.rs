@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread::scope;
 
-use tests::wait::eventually_blocking;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, MEMBERS, command};
 

@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use tests::process::{output_of, run_to_end};
+use quorate_tests::process::{output_of, run_to_end};
 
 use crate::files::Files;
 use crate::processes::Cluster;

@@ -6,11 +6,11 @@ use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use quorate_testkit::Random;
+use quorate_tests::process::is_installed;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually_blocking;
 use redis_protocol::resp2::decode::decode;
-use testkit::Random;
-use tests::process::is_installed;
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, MEMBERS, TIMEOUT};
 

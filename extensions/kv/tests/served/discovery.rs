@@ -4,8 +4,8 @@ mod machines;
 mod restore;
 mod voters;
 
-use tests::process::{RERUN, output_of};
-use tests::wait::eventually_blocking;
+use quorate_tests::process::{RERUN, output_of};
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::kv;
 use machines::Machines;

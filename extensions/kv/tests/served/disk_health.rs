@@ -5,10 +5,10 @@ use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use tests::process::{RERUN, output_of};
-use tests::programs::operator_tool;
-use tests::small_disk::SmallDisk;
-use tests::wait::eventually_blocking;
+use quorate_tests::process::{RERUN, output_of};
+use quorate_tests::programs::operator_tool;
+use quorate_tests::small_disk::SmallDisk;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::health::OBSERVED;
 use crate::processes::{Cluster, MEMBERS};

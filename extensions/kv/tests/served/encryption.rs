@@ -5,9 +5,9 @@ use std::process::Command;
 
 use crate::files::Files;
 use crate::processes::{Cluster, assert_refused, kv};
-use tests::ports::free_ports;
-use tests::process::{is_installed, output_of, run_with_input};
-use tests::wait::eventually_blocking;
+use quorate_tests::ports::free_ports;
+use quorate_tests::process::{is_installed, output_of, run_with_input};
+use quorate_tests::wait::eventually_blocking;
 
 /// Returns an unstarted cluster with the additional `options`, whose members present the
 /// certificate for 127.0.0.1 to clients.

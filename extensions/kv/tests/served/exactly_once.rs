@@ -3,8 +3,8 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use tests::process::{output_of, run_with_input};
-use tests::wait::eventually_blocking;
+use quorate_tests::process::{output_of, run_with_input};
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, assert_refused};
 

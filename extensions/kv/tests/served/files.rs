@@ -26,7 +26,7 @@ impl Files {
     /// certificate also has an expired variant.
     #[cfg(feature = "tls")]
     pub(crate) fn with_new_certificates(self) -> Self {
-        let authority = tests::authority::Authority::default();
+        let authority = quorate_tests::authority::Authority::default();
         self.write("ca.pem", authority.pem());
         let members = (1..=3).map(|id| (format!("node-{id}"), format!("node-{id}.kv.quorate")));
         for (file, name) in members.chain([("host".to_owned(), "127.0.0.1".to_owned())]) {

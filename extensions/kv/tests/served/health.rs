@@ -3,9 +3,9 @@
 use std::io;
 use std::process::Command;
 
-use tests::http;
-use tests::process::{RERUN, run_to_end};
-use tests::programs::operator_tool;
+use quorate_tests::http;
+use quorate_tests::process::{RERUN, run_to_end};
+use quorate_tests::programs::operator_tool;
 
 use crate::processes::Cluster;
 

@@ -3,9 +3,9 @@
 use std::fs;
 use std::process::Command;
 
+use quorate_tests::process::output_of;
+use quorate_tests::wait::eventually_blocking;
 use serde_json::Value;
-use tests::process::output_of;
-use tests::wait::eventually_blocking;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS};

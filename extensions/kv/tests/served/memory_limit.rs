@@ -4,8 +4,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::thread::scope;
 
-use tests::process::{Process, with_data_limit};
-use tests::wait::eventually_blocking;
+use quorate_tests::process::{Process, with_data_limit};
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, TIMEOUT, command};
 

@@ -8,12 +8,12 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
+use quorate_tests::generated::assert_part_current;
+use quorate_tests::http;
+use quorate_tests::ports::free_ports;
+use quorate_tests::process::{Process, is_installed, output_of};
+use quorate_tests::wait::eventually_blocking;
 use serde_json::{Value, json};
-use tests::generated::assert_part_current;
-use tests::http;
-use tests::ports::free_ports;
-use tests::process::{Process, is_installed, output_of};
-use tests::wait::eventually_blocking;
 
 use crate::files::Files;
 use crate::processes::{Cluster, MEMBERS, TIMEOUT};
@@ -23,7 +23,7 @@ const PASSWORD: &str = "sesame";
 
 /// Returns the path of a file that the status page ships for monitoring.
 fn shipped(name: &str) -> PathBuf {
-    tests::root()
+    quorate_tests::root()
         .join("extensions/status-page/monitoring")
         .join(name)
 }
@@ -65,7 +65,7 @@ fn scrape(cluster: &Cluster, id: u64) -> String {
 /// Returns the cells of each table row under the heading `section` of `docs/metrics.md` that
 /// starts with code.
 fn documented(section: &str) -> Vec<Vec<String>> {
-    let page = fs::read_to_string(tests::root().join("docs/metrics.md")).unwrap();
+    let page = fs::read_to_string(quorate_tests::root().join("docs/metrics.md")).unwrap();
     let section = page
         .split("\n## ")
         .find(|text| text.lines().next() == Some(section))
@@ -147,7 +147,7 @@ fn reference_of_metrics_matches_scrape() {
     });
     // A build or an engine that lacks a metric can check only the names of the others.
     if cfg!(feature = "tls") && selected::capabilities().leader {
-        let page = tests::root().join("docs/metrics.md");
+        let page = quorate_tests::root().join("docs/metrics.md");
         assert_part_current(&page, &metric_table(&text));
     }
     let rows = documented("Metrics")

@@ -4,8 +4,8 @@
 use std::process::Command;
 
 use quorate::engine::Engine;
-use tests::process::Process;
-use tests::process_cluster::ProcessCluster;
+use quorate_tests::process::Process;
+use quorate_tests::process_cluster::ProcessCluster;
 
 use crate::processes::KV;
 
@@ -24,13 +24,13 @@ fn engine_option_selects_engine<E: Engine>() {
     );
 }
 
-tests::on_every_engine!(tests::each: engine_option_selects_engine);
+quorate_tests::on_every_engine!(quorate_tests::each: engine_option_selects_engine);
 
 #[cfg(feature = "paxos")]
 #[test]
 fn lease_option_with_leaderless_engine_prevents_start() {
     let cluster = ProcessCluster::default();
-    let exit = tests::process::run_to_end(
+    let exit = quorate_tests::process::run_to_end(
         single_member("paxos", &cluster).args(["--lease-drift-ppm", "1000"]),
     );
     let output = String::from_utf8_lossy(&exit.stderr).into_owned();

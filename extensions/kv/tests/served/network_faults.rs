@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 
 use quorate_network::{Link, Network};
-use tests::browser::Browser;
-use tests::process::run_to_end;
-use tests::process_cluster::ProcessCluster;
-use tests::programs::operator_tool;
+use quorate_tests::browser::Browser;
+use quorate_tests::process::run_to_end;
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::programs::operator_tool;
 
 use crate::health::OBSERVED;
 use crate::processes::{Cluster, MEMBERS};

@@ -5,14 +5,14 @@ use std::net::TcpStream;
 
 use quorate::admin::AdminClient;
 use quorate::client::Secret;
+use quorate_tests::process::output_of;
 use redis::RedisResult;
-use tests::process::output_of;
 
 use crate::console::wait_for_log_line;
 use crate::differential::encode;
 use crate::files::Files;
 use crate::processes::{Cluster, assert_refused, command, connect};
-use tests::ports::free_ports;
+use quorate_tests::ports::free_ports;
 
 #[test]
 fn passwords_and_secrets_grant_only_their_permissions() {

@@ -5,10 +5,10 @@ use std::ops::{Deref, DerefMut};
 use std::process::Command;
 use std::time::Duration;
 
+use quorate_tests::process::{Process, output_of};
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually_blocking;
 use redis::{Client, Connection, RedisResult};
-use tests::process::{Process, output_of};
-use tests::process_cluster::ProcessCluster;
-use tests::wait::eventually_blocking;
 
 use crate::selected;
 

@@ -1,11 +1,11 @@
 //! The read levels of a connection, with and without a quorum.
 
+use quorate_tests::wait::eventually_blocking;
 use redis::{Connection, RedisResult};
-use tests::wait::eventually_blocking;
 
 use crate::processes::{Cluster, MEMBERS, command};
 use crate::selected;
-use tests::engines::Needs;
+use quorate_tests::engines::Needs;
 
 fn send<A: redis::FromRedisValue>(connection: &mut Connection, line: &str) -> RedisResult<A> {
     command(&line.split(' ').collect::<Vec<_>>()).query(connection)

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tests::copy_directory;
-use tests::process::output_of;
-use tests::programs;
-use tests::wait::eventually_blocking;
+use quorate_tests::copy_directory;
+use quorate_tests::process::output_of;
+use quorate_tests::programs;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::kv;
 use crate::processes::{Cluster, MEMBERS};

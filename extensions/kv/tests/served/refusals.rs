@@ -5,9 +5,9 @@ use std::thread::scope;
 use crate::credentials::assert_peer_rejected;
 use crate::exactly_once::{SESSIONS, client};
 use crate::processes::Cluster;
-use tests::ports::free_ports;
-use tests::process::output_of;
-use tests::wait::eventually_blocking;
+use quorate_tests::ports::free_ports;
+use quorate_tests::process::output_of;
+use quorate_tests::wait::eventually_blocking;
 
 /// Asserts that `command` fails with an error about a node, and returns the error.
 fn refused(command: &mut std::process::Command) -> String {

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use tests::files::{copy_directory, flip_in_segment};
-use tests::process::output_of;
-use tests::programs;
-use tests::wait::eventually_blocking;
+use quorate_tests::files::{copy_directory, flip_in_segment};
+use quorate_tests::process::output_of;
+use quorate_tests::programs;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::Cluster;
 

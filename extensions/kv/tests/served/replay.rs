@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tests::process::output_of;
+use quorate_tests::process::output_of;
 
 use crate::processes::{Cluster, KV, MEMBERS};
 

@@ -6,11 +6,11 @@ mod certificates;
 
 use std::process::Command;
 
+use quorate_tests::http;
+use quorate_tests::process::output_of;
+use quorate_tests::programs;
+use quorate_tests::wait::eventually_blocking;
 use redis::Connection;
-use tests::http;
-use tests::process::output_of;
-use tests::programs;
-use tests::wait::eventually_blocking;
 
 use crate::files::Files;
 use crate::health::OBSERVED;

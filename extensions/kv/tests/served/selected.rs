@@ -1,12 +1,12 @@
 //! The engine that `QUORATE_ENGINE` names, or else the default engine.
 //!
-//! `tests::selected` has only the engines in the features of `tests`. A feature of kv cannot enable
+//! `quorate_tests::selected` has only the engines in the features of `tests`. A feature of kv cannot enable
 //! those features, because `cargo install` rejects a feature that names a dev-dependency.
 
 use std::env;
 
 use quorate::engine::{Capabilities, Engine, EngineName};
-use tests::engines::{self, Needs};
+use quorate_tests::engines::{self, Needs};
 
 /// The engine that kv's own features select.
 pub(crate) const DEFAULT: EngineName = <quorate::engine_by_feature!()>::NAME;

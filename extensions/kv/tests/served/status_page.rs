@@ -2,11 +2,11 @@
 
 use std::io::Write;
 
+use quorate_tests::http;
+use quorate_tests::ports::free_ports;
+use quorate_tests::process::output_of;
+use quorate_tests::wait::eventually_blocking;
 use tempfile::NamedTempFile;
-use tests::http;
-use tests::ports::free_ports;
-use tests::process::output_of;
-use tests::wait::eventually_blocking;
 
 use crate::console::wait_for_log_line;
 use crate::processes::{Cluster, MEMBERS};

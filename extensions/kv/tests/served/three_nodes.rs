@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use quorate_tests::ports::consecutive_ports;
+use quorate_tests::process::{Dialog, is_installed};
 use redis::Connection;
 use tempfile::TempDir;
-use tests::ports::consecutive_ports;
-use tests::process::{Dialog, is_installed};
 
 use crate::processes::{command, connect, kv};
 use crate::selected;

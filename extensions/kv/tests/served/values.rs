@@ -1,6 +1,6 @@
 //! Command-line values as operators type them.
 
-use tests::process::output_of;
+use quorate_tests::process::output_of;
 
 use crate::processes::{Cluster, kv};
 
@@ -83,5 +83,10 @@ fn data_of_a_cluster_name_with_whitespace_still_opens() {
 #[cfg(all(feature = "raft", feature = "multi-paxos", feature = "paxos"))]
 #[test]
 fn reference_of_flags_is_current() {
-    tests::flag_reference::assert_flags_current("kv", "quorate-kv", crate::processes::KV, |_| true);
+    quorate_tests::flag_reference::assert_flags_current(
+        "kv",
+        "quorate-kv",
+        crate::processes::KV,
+        |_| true,
+    );
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use clap::Parser;
 use futures::future::join_all;
-use node::Host;
 use quorate::Raft;
 use quorate::config::NodeConfig;
 use quorate::disk::OnDisk;
 use quorate::local::LocalNetwork;
+use quorate_node::Host;
 use quorate_partitions::{Key, Partitions, PartitionsConfig};
-use storage_file::{FileLogConfig, SharedFileLog};
+use quorate_storage_file::{FileLogConfig, SharedFileLog};
 
 use crate::Result;
 use crate::meter::measure;

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use futures::future::{join_all, try_join3};
-use node::Host;
 use quorate::{Raft, Tcp};
+use quorate_node::Host;
 use quorate_partitions::{Partitions, PartitionsBuilder};
-use storage_file::SharedFileLog;
+use quorate_storage_file::SharedFileLog;
 
 use crate::meter::measure;
 use crate::store::{BATCH_ROWS, InMemory, InRedb, Store, batches_per_partition, key, load, put};

@@ -13,10 +13,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use client::ClientCredentials;
-use consensus_api::{GroupId, NodeId, Payload};
 use futures::future::BoxFuture;
-use node::internal::Erased;
+use quorate_client::ClientCredentials;
+use quorate_consensus_api::{GroupId, NodeId, Payload};
+use quorate_node::internal::Erased;
 
 use self::protocol::{AdminRequest, Description};
 use self::remote::RemoteHosts;
@@ -71,8 +71,8 @@ impl<S: Partition> Partitions<S> {
 ///
 /// The methods behave like those of [`Partitions`], and return the same errors.
 /// [`report`](Self::report), [`current_map`](Self::current_map) and [`plan`](Self::plan) need
-/// [`Permission::Read`](client::Permission::Read). All other methods need
-/// [`Permission::Administer`](client::Permission::Administer), and return [`Error::Refused`]
+/// [`Permission::Read`](quorate_client::Permission::Read). All other methods need
+/// [`Permission::Administer`](quorate_client::Permission::Administer), and return [`Error::Refused`]
 /// without that permission.
 #[derive(Clone)]
 pub struct PartitionsAdmin {

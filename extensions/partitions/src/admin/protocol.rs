@@ -6,9 +6,9 @@
 //! why a partition with a leader refuses requests.
 
 use bytes::Bytes;
-use client::{ExtensionRequest, Permission};
-use consensus_api::internal::RetrySafety;
-use consensus_api::{GroupId, NodeId};
+use quorate_client::{ExtensionRequest, Permission};
+use quorate_consensus_api::internal::RetrySafety;
+use quorate_consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{ClientCredentials, ExtensionClient};
-use consensus_api::Error as ClientError;
-use consensus_api::internal::Explain;
-use consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use node::SystemClock;
+use quorate_client::{ClientCredentials, ExtensionClient};
+use quorate_consensus_api::Error as ClientError;
+use quorate_consensus_api::internal::Explain;
+use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
+use quorate_node::SystemClock;
 
 use crate::admin::protocol::AdminRequest;
 use crate::error::Error;

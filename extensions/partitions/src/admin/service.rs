@@ -5,8 +5,8 @@
 //! backup reads it.
 
 use bytes::Bytes;
-use client::{Extension, Permission};
-use consensus_api::Payload;
+use quorate_client::{Extension, Permission};
+use quorate_consensus_api::Payload;
 
 use crate::admin::protocol::{AdminRequest, Description, RestoreStep};
 use crate::error::Error;

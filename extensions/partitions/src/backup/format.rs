@@ -21,9 +21,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consensus_api::LogTime;
-use node::BackupError;
-use node::internal::{CheckedReader, PARTITIONS_BACKUP_MAGIC as MAGIC};
+use quorate_consensus_api::LogTime;
+use quorate_node::BackupError;
+use quorate_node::internal::{CheckedReader, PARTITIONS_BACKUP_MAGIC as MAGIC};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};

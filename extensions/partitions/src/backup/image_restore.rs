@@ -9,8 +9,8 @@
 //! at one point of its log. A *span* is a partition's key range or hash slot. A *cut* is a key at
 //! which one range ends and the next begins.
 
-use consensus_api::Payload;
-use consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::Payload;
+use quorate_consensus_api::internal::{Explain, Explanation};
 use tokio::io::{AsyncRead, AsyncSeek};
 
 use crate::admin::PartitionsAdmin;

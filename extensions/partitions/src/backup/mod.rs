@@ -20,10 +20,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use consensus_api::LogTime;
-use consensus_api::internal::{Explain, Explanation};
-use node::BackupError;
-use node::internal::{Utc, byte_size};
+use quorate_consensus_api::LogTime;
+use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_node::BackupError;
+use quorate_node::internal::{Utc, byte_size};
 use thiserror::Error;
 use tokio::io::AsyncRead;
 

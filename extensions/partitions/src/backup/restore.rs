@@ -17,7 +17,7 @@ use std::io::SeekFrom;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
-use node::BackupError;
+use quorate_node::BackupError;
 use tokio::io::{AsyncRead, AsyncSeek, AsyncSeekExt};
 
 use crate::admin::PartitionsAdmin;

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use futures::executor::block_on;
-use node::BackupError;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::RngSeed;
+use quorate_node::BackupError;
 
 use super::{Error, Summary};
 use crate::backup::format::{Header, Reader, Record, Writer};

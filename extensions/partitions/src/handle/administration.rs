@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::error::Error;
 use crate::handle::Partitions;

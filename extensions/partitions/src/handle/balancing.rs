@@ -3,7 +3,7 @@
 //! The *map* is the replicated record of each partition's keys and hosts. A *quiescent* group is
 //! idle, and sends no heartbeats.
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::error::Error;
 use crate::handle::Partitions;

@@ -12,13 +12,13 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
-use consensus_api::internal::lock;
-use consensus_api::{Clock, NodeId, Time};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
-use node::Host;
-use node::internal::Erased;
+use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Clock, NodeId, Time};
+use quorate_node::Host;
+use quorate_node::internal::Erased;
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::context::HostContext;
@@ -146,7 +146,7 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Executes a command in the partition of its keys, at most once. With a local replica the cost
-    /// is that of [`Node::propose`](node::Node::propose); otherwise it is one more round trip.
+    /// is that of [`Node::propose`](quorate_node::Node::propose); otherwise it is one more round trip.
     /// Concurrent commands take effect in any order.
     ///
     /// # Errors

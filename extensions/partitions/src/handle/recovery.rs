@@ -2,7 +2,7 @@
 //!
 //! The *map* is the replicated record of each partition's keys and hosts.
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use crate::error::Error;
 use crate::handle::Partitions;

@@ -7,13 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::internal::Explain;
-use consensus_api::internal::RetrySafety;
-use consensus_api::{GroupId, NodeId, StateMachine};
 use futures::StreamExt;
 use futures::stream::iter;
-use node::Node;
-use node::internal::NodeInternals;
+use quorate_consensus_api::internal::Explain;
+use quorate_consensus_api::internal::RetrySafety;
+use quorate_consensus_api::{GroupId, NodeId, StateMachine};
+use quorate_node::Node;
+use quorate_node::internal::NodeInternals;
 
 use crate::error::Error;
 use crate::handle::Partitions;
@@ -106,7 +106,7 @@ impl<S: Partition> Partitions<S> {
         let members = replica.members().await?;
         if !address.is_empty() && members.address(new) != Some(address) {
             // The reconciler adds the new host to group 0, and may be changing the membership now.
-            let retry = |error: consensus_api::Error| {
+            let retry = |error: quorate_consensus_api::Error| {
                 Error::unavailable(format!(
                     "host {new} has no address yet: {}",
                     error.explain().cause

@@ -8,7 +8,7 @@
 //! *draining* host gets no new replicas, and its replicas are to be moved away. A *cut* is a key at
 //! which one range ends and the next begins.
 
-use consensus_api::{GroupId, Membership, NodeId};
+use quorate_consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -3,7 +3,7 @@
 //! The *map* is the replicated record of each partition's keys and hosts. A *cut* is a key at which
 //! one range ends and the next begins.
 
-use consensus_api::{Membership, NodeId, OptionError};
+use quorate_consensus_api::{Membership, NodeId, OptionError};
 use serde::{Deserialize, Serialize};
 
 use crate::key::{Key, KeyRange};

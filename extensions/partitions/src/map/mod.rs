@@ -18,7 +18,7 @@ pub(crate) mod zones;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;

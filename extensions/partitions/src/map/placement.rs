@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
 /// The lifecycle stage of a group. The stage of a partition only moves forward. Add new variants at

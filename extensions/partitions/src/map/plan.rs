@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A move of one replica to another host. For group 0, a move of a vote on the map.

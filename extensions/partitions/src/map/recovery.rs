@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{GroupId, Membership, NodeId};
+use quorate_consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

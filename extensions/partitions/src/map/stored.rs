@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use node::internal::{History, HistoryError, Until, entries_until};
-use node::low_level::Applier;
+use quorate_node::internal::{History, HistoryError, Until, entries_until};
+use quorate_node::low_level::Applier;
 
 use crate::map::machine::{LatestMap, MapMachine, VERSION};
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{Payload, Prng};
 use proptest::prelude::*;
+use quorate_consensus_api::{Payload, Prng};
 
 use super::change::Change;
 use super::layout::{Layout, Scheme};

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{NodeId, OptionError};
+use quorate_consensus_api::{NodeId, OptionError};
 use serde::{Deserialize, Serialize};
 
 use crate::map::layout::Layout;
@@ -72,7 +72,7 @@ impl Zones {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Payload;
+    use quorate_consensus_api::Payload;
 
     use super::*;
     use crate::map::Map;

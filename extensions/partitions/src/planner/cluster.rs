@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use std::{fmt, mem};
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::map::Map;
 use crate::map::plan::Move;

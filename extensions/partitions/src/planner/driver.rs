@@ -11,9 +11,9 @@
 
 use std::sync::Arc;
 
-use consensus_api::{GroupId, Time};
 use futures::future::join_all;
-use node::HealthCheckGuard;
+use quorate_consensus_api::{GroupId, Time};
+use quorate_node::HealthCheckGuard;
 
 use crate::context::HostContext;
 use crate::error::Error;

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use crate::map::plan::Move;
 use crate::mutation::mutated;

@@ -29,7 +29,7 @@ pub(crate) mod tests;
 
 use std::cmp::Reverse;
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use self::cluster::Cluster;
 use self::decision::{Action, Decisions, Wait};

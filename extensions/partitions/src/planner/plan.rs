@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::map::Map;

@@ -3,8 +3,8 @@
 //! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A
 //! *procedure* is an idempotent RPC between hosts.
 
-use consensus_api::{GroupId, NodeId};
-use node::internal::NodeInternals;
+use quorate_consensus_api::{GroupId, NodeId};
+use quorate_node::internal::NodeInternals;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

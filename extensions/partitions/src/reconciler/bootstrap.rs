@@ -5,8 +5,8 @@
 //! key range or hash slot. A *draining* host gets no new replicas, and its replicas are to be moved
 //! away.
 
-use consensus_api::{GroupId, NodeId};
 use futures::future::join_all;
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::context::HostContext;
 use crate::error::Error;

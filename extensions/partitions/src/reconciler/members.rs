@@ -4,9 +4,9 @@
 //! The *map*, the state of group 0, records each partition's keys and hosts. The *epoch* of the map
 //! rises with each change. A *store ID* is a random number that identifies a replica's log.
 
-use consensus_api::{GroupId, Membership, NodeId};
-use node::StoreRefusal;
-use node::internal::AnyNode;
+use quorate_consensus_api::{GroupId, Membership, NodeId};
+use quorate_node::StoreRefusal;
+use quorate_node::internal::AnyNode;
 
 use crate::context::HostContext;
 use crate::error::Error;

@@ -20,11 +20,11 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{GroupId, Time};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use node::internal::NodeInternals;
+use quorate_consensus_api::{GroupId, Time};
+use quorate_node::internal::NodeInternals;
 
 use crate::context::HostContext;
 use crate::error::Error;

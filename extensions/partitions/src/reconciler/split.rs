@@ -16,12 +16,12 @@
 use std::pin::pin;
 
 use bytes::Bytes;
-use consensus_api::{Failure, GroupId, Index};
 use futures::future::{Either, select};
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use node::ReadLevel;
-use node::internal::NodeInternals;
+use quorate_consensus_api::{Failure, GroupId, Index};
+use quorate_node::ReadLevel;
+use quorate_node::internal::NodeInternals;
 
 use crate::chunks::divide;
 use crate::erased::ShardHandle;
@@ -192,8 +192,8 @@ impl From<Error> for TransferError {
     }
 }
 
-impl From<consensus_api::Error> for TransferError {
-    fn from(error: consensus_api::Error) -> Self {
+impl From<quorate_consensus_api::Error> for TransferError {
+    fn from(error: quorate_consensus_api::Error) -> Self {
         Self::Interrupted(error.into())
     }
 }

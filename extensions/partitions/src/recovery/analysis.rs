@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::error::Error;
 use crate::key::Key;

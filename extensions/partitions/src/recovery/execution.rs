@@ -5,9 +5,9 @@
 //! keys of the replicas on all live hosts. A *frozen* group has lost its quorum, and its
 //! *survivors* are its remaining replicas.
 
-use consensus_api::internal::RetrySafety;
-use consensus_api::{GroupId, NodeId};
 use futures::{StreamExt, stream};
+use quorate_consensus_api::internal::RetrySafety;
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::error::Error;
 use crate::gossip::fetch_map;

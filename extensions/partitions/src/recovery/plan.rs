@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use consensus_api::{GroupId, Index, NodeId};
+use quorate_consensus_api::{GroupId, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::span::Span;

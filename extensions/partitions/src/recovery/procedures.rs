@@ -4,10 +4,10 @@
 //! *store ID* is a random number that identifies a replica's log. A split *seals* the keys that
 //! move (the *half*): the old group keeps them, but stops serving them.
 
-use consensus_api::{Generation, GroupId, Index, Membership, NodeId, StateMachine};
 use futures::future::join_all;
-use node::internal::NodeInternals;
-use node::{Node, ReadLevel};
+use quorate_consensus_api::{Generation, GroupId, Index, Membership, NodeId, StateMachine};
+use quorate_node::internal::NodeInternals;
+use quorate_node::{Node, ReadLevel};
 use serde::{Deserialize, Serialize};
 
 use crate::context::HostContext;
@@ -149,7 +149,7 @@ impl Procedure for DescribeReplicas {
 /// Returns the position and the voters of a replica's log. The caller adds the keys.
 async fn describe_log<M: StateMachine>(
     replica: &Node<M>,
-) -> Result<ReplicaState, consensus_api::Error> {
+) -> Result<ReplicaState, quorate_consensus_api::Error> {
     let position = replica.log_position().await?;
     let members = replica.status().membership;
     let with_stores = |members: &Membership, voters: &[NodeId]| {
@@ -177,7 +177,7 @@ async fn describe_log<M: StateMachine>(
 async fn describe_map(
     map: &Map,
     replica: &Node<MapMachine>,
-) -> Result<ReplicaState, consensus_api::Error> {
+) -> Result<ReplicaState, quorate_consensus_api::Error> {
     let state = describe_log(replica).await?;
     let epoch = replica
         .read_internal(ReadLevel::AtLeast(state.committed), MapMachine::epoch)
@@ -194,7 +194,7 @@ async fn describe_shard(
     map: &Map,
     replica: &ShardHandle,
     is_linearizable: bool,
-) -> Result<ReplicaState, consensus_api::Error> {
+) -> Result<ReplicaState, quorate_consensus_api::Error> {
     let state = describe_log(replica).await?;
     let group = replica.group();
     let is_frozen = map.stage(group) == Some(Stage::Frozen);

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consensus_api::{GroupId, Index, NodeId};
 use futures::future::{join_all, try_join_all};
+use quorate_consensus_api::{GroupId, Index, NodeId};
 
 use crate::context::HostContext;
 use crate::error::Error;

@@ -6,9 +6,9 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use client::{ClientCredentials, ExtensionClient};
-use consensus_api::Clock;
-use node::SystemClock;
+use quorate_client::{ClientCredentials, ExtensionClient};
+use quorate_consensus_api::Clock;
+use quorate_node::SystemClock;
 
 use crate::error::Error;
 use crate::partition::Partition;

@@ -9,8 +9,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use client::{ClientCredentials, Permission};
-use consensus_api::{Clock, GroupId, NodeId, Payload, Time};
+use quorate_client::{ClientCredentials, Permission};
+use quorate_consensus_api::{Clock, GroupId, NodeId, Payload, Time};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 

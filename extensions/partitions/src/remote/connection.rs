@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use client::ExtensionClient;
 use futures::future::BoxFuture;
+use quorate_client::ExtensionClient;
 
 use crate::remote::protocol::{Request, Response};
 
@@ -12,11 +12,17 @@ use crate::remote::protocol::{Request, Response};
 pub(crate) trait Connection: Send + Sync {
     /// Sends a request at most once, and waits for the response. The errors are those of
     /// [`ExtensionClient::call`].
-    fn call(&self, request: &Request) -> BoxFuture<'_, Result<Response, consensus_api::Error>>;
+    fn call(
+        &self,
+        request: &Request,
+    ) -> BoxFuture<'_, Result<Response, quorate_consensus_api::Error>>;
 }
 
 impl Connection for ExtensionClient<Request> {
-    fn call(&self, request: &Request) -> BoxFuture<'_, Result<Response, consensus_api::Error>> {
+    fn call(
+        &self,
+        request: &Request,
+    ) -> BoxFuture<'_, Result<Response, quorate_consensus_api::Error>> {
         Box::pin(Self::call(self, request))
     }
 }

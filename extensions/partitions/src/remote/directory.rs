@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use client::Permission;
-use consensus_api::{ClusterId, GroupId, NodeId};
+use quorate_client::Permission;
+use quorate_consensus_api::{ClusterId, GroupId, NodeId};
 
 use crate::map::Map;
 use crate::remote::connection::{Connection, Connector};

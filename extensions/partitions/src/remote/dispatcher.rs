@@ -8,12 +8,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
-use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
-use consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
 use futures::StreamExt;
 use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
+use quorate_consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
 
 use crate::error::Error;
 use crate::map::Map;
@@ -249,7 +249,7 @@ impl Dispatcher {
         request: &Request,
         deadline: Time,
     ) -> Result<Response, FailedAttempt> {
-        use consensus_api::Error as CallError;
+        use quorate_consensus_api::Error as CallError;
         let response = unless(
             sleep_until(&*self.clock, deadline),
             target.connection.call(request),

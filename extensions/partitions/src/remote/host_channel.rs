@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use consensus_api::{GroupId, Payload, Time};
+use quorate_consensus_api::{GroupId, Payload, Time};
 
 use crate::error::Error;
 use crate::partition::Partition;

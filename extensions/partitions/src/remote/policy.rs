@@ -1,9 +1,9 @@
 //! [`ClientPolicy`]: how a layer on top of partitions restricts the commands of remote clients.
 
 use bytes::Bytes;
-use client::Permission;
-use consensus_api::Payload;
 use futures::future::BoxFuture;
+use quorate_client::Permission;
+use quorate_consensus_api::Payload;
 
 use crate::error::Error;
 use crate::partition::Partition;
@@ -18,7 +18,7 @@ pub(crate) const NO_CALLS: &str = "the host serves only commands and queries";
 ///
 /// Without a policy, every command requires [`Permission::Write`], and is proposed unchanged. A
 /// query always requires [`Permission::Read`]. An [internal
-/// command](consensus_api::StateMachine::is_internal_command) is refused with any policy.
+/// command](quorate_consensus_api::StateMachine::is_internal_command) is refused with any policy.
 pub trait ClientPolicy<S: Partition>: Send + Sync + 'static {
     /// Returns the permission that `command` requires. A command that requires only
     /// [`Permission::Read`] must be safe to repeat.

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use client::{ExtensionRequest, Permission};
-use consensus_api::{ClusterId, GroupId, LogTime, NodeId};
+use quorate_client::{ExtensionRequest, Permission};
+use quorate_consensus_api::{ClusterId, GroupId, LogTime, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

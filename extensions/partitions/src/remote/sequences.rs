@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
-use consensus_api::LogTime;
-use consensus_api::internal::lock;
+use quorate_consensus_api::LogTime;
+use quorate_consensus_api::internal::lock;
 
 use crate::mutation::mutated;
 use crate::shard::once::RequestId;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::{Extension, Permission};
-use consensus_api::{ClusterId, Raw, Time};
+use quorate_client::{Extension, Permission};
+use quorate_consensus_api::{ClusterId, Raw, Time};
 use tokio::sync::Mutex;
 
 use crate::erased::RequestKind;

@@ -5,9 +5,9 @@
 use std::io;
 use std::sync::Arc;
 
-use client::{ClientAccess, ClientListener, ClientListenerConfig};
-use consensus_api::GroupId;
-use node::internal::{Erased, NodeInternals};
+use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig};
+use quorate_consensus_api::GroupId;
+use quorate_node::internal::{Erased, NodeInternals};
 use tokio::net::{TcpListener, ToSocketAddrs};
 
 use crate::admin::service::AdminService;

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::ignore_poison;
-use consensus_api::{GroupId, Index, Time};
-use node::HealthCheckGuard;
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::ignore_poison;
+use quorate_consensus_api::{GroupId, Index, Time};
+use quorate_node::HealthCheckGuard;
 
 use crate::context::HostContext;
 

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::map::placement::{Placement, Stage};
 use crate::map::{Map, MapEntry};

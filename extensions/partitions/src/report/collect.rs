@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_api::{GroupId, NodeId};
 use futures::future::join_all;
+use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::error::Error;
 use crate::map::Map;

@@ -12,7 +12,7 @@ mod tests;
 
 use std::fmt;
 
-use consensus_api::{GroupId, Index, NodeId};
+use quorate_consensus_api::{GroupId, Index, NodeId};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::apply_lag::ApplyLag;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::{GroupId, Index, NodeId};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::{GroupId, Index, NodeId};
 
 use crate::impediment::Impediment;
 use crate::report::{GroupHealth, GroupReport, PartitionReport, ReplicaReport, Report};

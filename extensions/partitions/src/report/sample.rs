@@ -8,12 +8,12 @@
 
 use std::time::Duration;
 
-use consensus_api::internal::ignore_poison;
-use consensus_api::{Generation, GroupId, Index, NodeId, Role};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use node::internal::{AnyNode, NodeInternals};
-use node::{ReadLevel, Status};
+use quorate_consensus_api::internal::ignore_poison;
+use quorate_consensus_api::{Generation, GroupId, Index, NodeId, Role};
+use quorate_node::internal::{AnyNode, NodeInternals};
+use quorate_node::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::context::HostContext;

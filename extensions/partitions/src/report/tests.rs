@@ -1,6 +1,6 @@
 //! Tests of the report for responses that a simulation of one program does not produce.
 
-use consensus_api::{Generation, GroupId, Index, NodeId, Payload, Prng};
+use quorate_consensus_api::{Generation, GroupId, Index, NodeId, Payload, Prng};
 
 use super::assemble::assemble;
 use super::sample::{Page, ReplicaSample};

@@ -8,8 +8,8 @@
 //! An *incarnation* is one run of a host's process. Each call of `mutated` guards a deliberate bug
 //! that only mutation tests enable.
 
-use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
-use consensus_api::{Frame, NodeId};
+use quorate_consensus_api::internal::{DedupTable, RecentRequests, RequestState};
+use quorate_consensus_api::{Frame, NodeId};
 
 use crate::mutation::mutated;
 use crate::rpc::message::{CallId, Incarnation};
@@ -63,13 +63,17 @@ impl ReceivedCommands {
             }
         };
         self.callers
-            .get_or_insert_with(from, consensus_api::Incarnation(incarnation.0), create)
+            .get_or_insert_with(
+                from,
+                quorate_consensus_api::Incarnation(incarnation.0),
+                create,
+            )
             .token
     }
 
     fn caller(&mut self, from: NodeId, incarnation: Incarnation) -> Option<&mut Caller> {
         self.callers
-            .get_mut(from, consensus_api::Incarnation(incarnation.0))
+            .get_mut(from, quorate_consensus_api::Incarnation(incarnation.0))
     }
 
     /// Records a call that names the current [`token`](Self::token). Returns [`RequestState::New`]

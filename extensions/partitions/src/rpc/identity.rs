@@ -21,8 +21,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use consensus_api::internal::{Lineage, lock};
-use consensus_api::{Frame, NodeId};
+use quorate_consensus_api::internal::{Lineage, lock};
+use quorate_consensus_api::{Frame, NodeId};
 
 use crate::map::Map;
 use crate::map::machine::LatestMap;

@@ -4,7 +4,7 @@
 //! The *map* records each partition's keys and hosts, and its *epoch* rises with each change.
 
 use bytes::Bytes;
-use consensus_api::{Frame, GroupId, Lane, NodeId, Payload};
+use quorate_consensus_api::{Frame, GroupId, Lane, NodeId, Payload};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -19,9 +19,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::Backoff;
-use consensus_api::internal::lock;
-use consensus_api::{
+use quorate_consensus_api::internal::Backoff;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{
     Clock, Frame, GroupId, Lane, NodeId, Payload, SendError, Time, Transport, TransportEvent,
 };
 use tokio::sync::oneshot;

@@ -2,7 +2,7 @@
 //!
 //! A host that does not know the procedure's id refuses the call.
 
-use consensus_api::{NodeId, Payload, Time};
+use quorate_consensus_api::{NodeId, Payload, Time};
 
 use crate::error::Error;
 use crate::retry::FailedAttempt;

@@ -5,8 +5,8 @@ mod paths;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::Prng;
-use consensus_api::internal::RequestState;
+use quorate_consensus_api::Prng;
+use quorate_consensus_api::internal::RequestState;
 
 use super::dedup::{CALLS_MAX, RESPONSE_BYTES_MAX, ReceivedCommands};
 use super::*;

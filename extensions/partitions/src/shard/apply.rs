@@ -6,8 +6,8 @@
 //! *step* is an internal command of a split or an import.
 
 use bytes::Bytes;
-use consensus_api::internal::database::Execute;
-use consensus_api::{ApplyContext, Failure, Payload};
+use quorate_consensus_api::internal::database::Execute;
+use quorate_consensus_api::{ApplyContext, Failure, Payload};
 
 use crate::chunks::ChunkReader;
 use crate::key::{Key, KeyRange};

@@ -6,7 +6,7 @@
 
 use std::mem;
 
-use consensus_api::Failure;
+use quorate_consensus_api::Failure;
 
 use crate::image::Tally;
 use crate::mutation::mutated;

@@ -7,7 +7,7 @@
 //! that inserts some consecutive keys into a database.
 
 use bytes::Bytes;
-use consensus_api::{Failure, GroupId};
+use quorate_consensus_api::{Failure, GroupId};
 
 use crate::key::Key;
 use crate::mutation::mutated;

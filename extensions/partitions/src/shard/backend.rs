@@ -8,8 +8,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::internal::database::{ExportFn, Records};
-use consensus_api::{Failure, GroupId, StateMachine};
+use quorate_consensus_api::internal::database::{ExportFn, Records};
+use quorate_consensus_api::{Failure, GroupId, StateMachine};
 
 use crate::directory_lock::DirectoryLock;
 use crate::host_disk::HostDisk;

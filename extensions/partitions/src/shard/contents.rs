@@ -9,7 +9,7 @@
 //! a shard detects retried commands.
 
 use bytes::Bytes;
-use consensus_api::{Failure, GroupId, LogTime, Snapshot, Time};
+use quorate_consensus_api::{Failure, GroupId, LogTime, Snapshot, Time};
 
 use crate::chunks::{ChunkReader, chunks_of};
 use crate::image::{Image, Spool};

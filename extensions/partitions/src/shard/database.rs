@@ -17,11 +17,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::database::{
+use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
 };
-use consensus_api::internal::{Cancellation, lock};
-use consensus_api::{Failure, Index, LogTime};
+use quorate_consensus_api::internal::{Cancellation, lock};
+use quorate_consensus_api::{Failure, Index, LogTime};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;

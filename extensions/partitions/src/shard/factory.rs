@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Failure, GroupId, OptionError};
-use node::internal::{AnyNode, NodeInternals};
+use quorate_consensus_api::{Failure, GroupId, OptionError};
+use quorate_node::internal::{AnyNode, NodeInternals};
 
 use crate::directory_lock::LockRelease;
 use crate::host_disk::HostDisk;

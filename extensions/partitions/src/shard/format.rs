@@ -25,7 +25,7 @@
 
 use std::io::{self, Read, Write};
 
-use consensus_api::{Failure, SerdeSnapshot, Snapshot};
+use quorate_consensus_api::{Failure, SerdeSnapshot, Snapshot};
 
 use crate::chunks::chunks_of;
 use crate::shard::metadata::Metadata;

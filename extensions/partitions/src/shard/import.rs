@@ -10,7 +10,7 @@
 //! consecutive keys into a database.
 
 use bytes::Bytes;
-use consensus_api::Index;
+use quorate_consensus_api::Index;
 use serde::{Deserialize, Serialize};
 
 use crate::image::{Image, Tally};

@@ -5,7 +5,7 @@
 //! *import* loads a partition's state from a backup. The *responses* are the records by which a
 //! shard detects retried commands.
 
-use consensus_api::{GroupId, LogTime};
+use quorate_consensus_api::{GroupId, LogTime};
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;

@@ -32,8 +32,8 @@ mod usage;
 use std::io::Read;
 use std::sync::Arc;
 
-use consensus_api::internal::database::Database;
-use consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
+use quorate_consensus_api::internal::database::Database;
+use quorate_consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;

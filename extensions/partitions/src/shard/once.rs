@@ -2,7 +2,7 @@
 //! any host after any failure.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::{Payload, PayloadError};
+use quorate_consensus_api::{Payload, PayloadError};
 use serde::{Deserialize, Serialize};
 
 // The first byte of an encoded `OnceOutcome`.

@@ -10,8 +10,8 @@
 //! a partition's key range or hash slot.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::internal::PayloadSchema;
-use consensus_api::{Payload, PayloadError};
+use quorate_consensus_api::internal::PayloadSchema;
+use quorate_consensus_api::{Payload, PayloadError};
 
 use crate::error::Error;
 use crate::partition::Partition;

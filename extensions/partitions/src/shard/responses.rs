@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::Bytes;
-use consensus_api::{Failure, LogTime};
+use quorate_consensus_api::{Failure, LogTime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

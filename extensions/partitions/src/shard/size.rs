@@ -6,7 +6,7 @@
 
 use std::io::{self, Write};
 
-use consensus_api::{Failure, Snapshot, Time};
+use quorate_consensus_api::{Failure, Snapshot, Time};
 
 use crate::key::{Key, KeyRange};
 use crate::map::Map;

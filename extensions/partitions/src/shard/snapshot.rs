@@ -3,7 +3,7 @@
 
 use std::io::{self, Read, Write};
 
-use consensus_api::{Failure, SerdeSnapshot, Snapshot};
+use quorate_consensus_api::{Failure, SerdeSnapshot, Snapshot};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;

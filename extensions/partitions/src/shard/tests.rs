@@ -7,7 +7,7 @@
 use std::slice::from_ref;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Index, LogTime, Payload, Prng, Snapshot};
+use quorate_consensus_api::{GroupId, Index, LogTime, Payload, Prng, Snapshot};
 
 use super::contents::{AnyShard, Source};
 use super::import::ImportStep;

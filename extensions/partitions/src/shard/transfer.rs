@@ -9,7 +9,7 @@
 //! which a shard detects retried commands.
 
 use bytes::Bytes;
-use consensus_api::{GroupId, Index};
+use quorate_consensus_api::{GroupId, Index};
 use serde::{Deserialize, Serialize};
 
 use crate::key::Key;

@@ -4,13 +4,13 @@
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupId, NodeId};
-use node::internal::HostInternals;
-use node::{Host, NodeConfig};
-use storage_file::SharedFileLog;
-use testkit::Random;
-use testkit::hosts::{Boot, BootError, Process};
-use testkit::linearizability::Call;
+use quorate_consensus_api::{Engine, GroupId, NodeId};
+use quorate_node::internal::HostInternals;
+use quorate_node::{Host, NodeConfig};
+use quorate_storage_file::SharedFileLog;
+use quorate_testkit::Random;
+use quorate_testkit::hosts::{Boot, BootError, Process};
+use quorate_testkit::linearizability::Call;
 
 use super::nemesis::{FaultState, HostProgram};
 use super::properties::{History, LOG_RETAINED, ONCE, Write, WriteOutcome};

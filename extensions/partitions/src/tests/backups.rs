@@ -4,7 +4,7 @@ use std::io::Cursor;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::GroupId;
+use quorate_consensus_api::GroupId;
 
 use super::actors::{Actor, all_keys};
 use super::properties::{History, RESTORED_WHOLE, WriteOutcome};

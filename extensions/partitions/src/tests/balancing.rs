@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId};
-use node::NodeConfig;
-use testkit::hosts::ReplicaFault;
+use quorate_consensus_api::{GroupId, NodeId};
+use quorate_node::NodeConfig;
+use quorate_testkit::hosts::ReplicaFault;
 
 use super::properties::{BALANCED, MOVES_LIMITED};
 use super::scripted::{on_each_engine, on_engines_with_leader};

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::{GroupId, Index, NodeId};
-use node::ReadLevel;
-use testkit::Random;
-use testkit::hosts::{DiskFault, ReplicaFault};
+use quorate_consensus_api::{GroupId, Index, NodeId};
+use quorate_node::ReadLevel;
+use quorate_testkit::Random;
+use quorate_testkit::hosts::{DiskFault, ReplicaFault};
 
 use super::actors::Actor;
 use super::properties::{CONVERGES, SURVIVES};

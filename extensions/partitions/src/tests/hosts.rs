@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use ::tests::ClusterSetup;
-use ::tests::wait::Wait;
-use consensus_api::GroupId;
-use node::NodeConfig;
+use ::quorate_tests::ClusterSetup;
+use ::quorate_tests::wait::Wait;
 use quorate::config::RaftConfig;
 use quorate::engine::AutoEngine;
 use quorate::{Host, Raft};
+use quorate_consensus_api::GroupId;
+use quorate_node::NodeConfig;
 
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Rows, Table};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId};
-use testkit::hosts::ReplicaFault;
+use quorate_consensus_api::{GroupId, NodeId};
+use quorate_testkit::hosts::ReplicaFault;
 
 use super::assert_no_violation;
 use super::world::TestEngine::Paxos;

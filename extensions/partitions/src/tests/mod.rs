@@ -41,7 +41,7 @@ use crate::{Map, Partition, Partitions};
 
 /// Returns the seeds in `QUORATE_SEEDS`, or `usual` if the variable is not set.
 pub(crate) fn seeds(usual: Range<u64>) -> Range<u64> {
-    testkit::requested_seeds().unwrap_or(usual)
+    quorate_testkit::requested_seeds().unwrap_or(usual)
 }
 
 #[track_caller]

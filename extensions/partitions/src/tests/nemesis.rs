@@ -9,11 +9,11 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupId, GroupStorage, NodeId};
-use node::{Host, HostConfig, NodeConfig};
-use storage_file::SharedFileLog;
-use testkit::Random;
-use testkit::hosts::{
+use quorate_consensus_api::{Engine, GroupId, GroupStorage, NodeId};
+use quorate_node::{Host, HostConfig, NodeConfig};
+use quorate_storage_file::SharedFileLog;
+use quorate_testkit::Random;
+use quorate_testkit::hosts::{
     Boot, BootError, Fault, Faulty, Health, ReplicaFault, ReplicaFaults, Scenario, Simulation,
     SlowStorage, Task,
 };

@@ -4,7 +4,7 @@
 use std::io::Cursor;
 use std::mem;
 
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::actors::{Actor, all_keys};
 use super::properties::{FENCED, History};

@@ -3,13 +3,13 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use ::tests::ClusterSetup;
-use ::tests::wait::eventually;
-use consensus_api::Payload;
-use consensus_api::health::ProblemKind;
+use ::quorate_tests::ClusterSetup;
+use ::quorate_tests::wait::eventually;
 use futures::FutureExt;
-use node::{ApplyOn, NodeConfig, ReadLevel};
 use quorate::Raft;
+use quorate_consensus_api::Payload;
+use quorate_consensus_api::health::ProblemKind;
+use quorate_node::{ApplyOn, NodeConfig, ReadLevel};
 use tokio::sync::oneshot;
 
 use super::table::{Append, Table};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consensus_api::{GroupId, NodeId};
-use testkit::hosts::Findings;
-use testkit::linearizability::{self, Call};
+use quorate_consensus_api::{GroupId, NodeId};
+use quorate_testkit::hosts::Findings;
+use quorate_testkit::linearizability::{self, Call};
 
 use super::table::Rows;
 use super::votes::VotesByReplica;

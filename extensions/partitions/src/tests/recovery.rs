@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId, Payload};
-use testkit::hosts::{ReplicaFault, Simulation};
+use quorate_consensus_api::{GroupId, NodeId, Payload};
+use quorate_testkit::hosts::{ReplicaFault, Simulation};
 
 use super::actors::Actor;
 use super::disasters::random_disaster;

@@ -1,6 +1,6 @@
 //! Tests of a split while a host is down: no key may end up in a group with fewer voters.
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use super::actors::Actor;
 use super::assert_no_violation;

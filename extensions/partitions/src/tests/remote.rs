@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use ::tests::ClusterSetup;
-use ::tests::authority::Authority;
-use ::tests::wait::Wait;
+use ::quorate_tests::ClusterSetup;
+use ::quorate_tests::authority::Authority;
+use ::quorate_tests::wait::Wait;
 use bytes::Bytes;
-use client::{
+use futures::future::{join, join_all};
+use quorate::{Host, Raft};
+use quorate_client::{
     AdminClient, ClientAccess, ClientCredentials, ClientListener, ClientListenerConfig, ClientTls,
     Endpoint, Extension, ExtensionClient, ExtensionRequest, ListenerTls, Permission, Remote,
     Request as GroupRequest, Secret,
 };
-use consensus_api::{GroupId, NodeId, Payload, SessionOp};
-use futures::future::{join, join_all};
-use node::{ReadLevel, SharedMemoryLog};
-use quorate::{Host, Raft};
+use quorate_consensus_api::{GroupId, NodeId, Payload, SessionOp};
+use quorate_node::{ReadLevel, SharedMemoryLog};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};

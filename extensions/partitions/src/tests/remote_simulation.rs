@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Extension, Permission};
-use consensus_api::{Error as CallError, NodeId, Payload};
 use futures::future::{BoxFuture, join_all};
-use testkit::Random;
-use testkit::hosts::{Process, Simulation};
-use testkit::linearizability::Call;
+use quorate_client::{Extension, Permission};
+use quorate_consensus_api::{Error as CallError, NodeId, Payload};
+use quorate_testkit::Random;
+use quorate_testkit::hosts::{Process, Simulation};
+use quorate_testkit::linearizability::Call;
 
 use super::actors::{Actor, all_keys};
 use super::properties::{CONVERGES, ONCE, Write, WriteOutcome};

@@ -1,7 +1,7 @@
 //! Tests of the report in the simulator: its content under faults, and its cost in an idle cluster.
 
-use consensus_api::NodeId;
-use testkit::hosts::{ReplicaFault, Simulation};
+use quorate_consensus_api::NodeId;
+use quorate_testkit::hosts::{ReplicaFault, Simulation};
 
 use super::actors::Actor;
 use super::assert_no_violation;

@@ -1,6 +1,6 @@
 //! Tests of hosts that restart: without a quorum of the map, one after another, and on empty disks.
 
-use consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::{GroupId, NodeId};
 
 use super::actors::Actor;
 use super::assert_no_violation;

@@ -7,8 +7,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use consensus_api::{GroupId, NodeId, Payload};
-use testkit::hosts::{NetworkFaults, ReplicaFault, Task};
+use quorate_consensus_api::{GroupId, NodeId, Payload};
+use quorate_testkit::hosts::{NetworkFaults, ReplicaFault, Task};
 
 use super::actors::Actor;
 use super::assert_no_violation;

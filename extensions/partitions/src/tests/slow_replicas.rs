@@ -1,7 +1,7 @@
 //! Tests of the router and the planner with a replica whose state machine gets no entries.
 
-use consensus_api::NodeId;
-use testkit::hosts::ReplicaFault;
+use quorate_consensus_api::NodeId;
+use quorate_testkit::hosts::ReplicaFault;
 
 use super::assert_no_violation;
 use super::scripted::{on_each_engine, on_engines_with_leader};

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::tests::wait::eventually;
-use ::tests::{ClusterSetup, TcpNetwork};
-use consensus_api::{Membership, NodeId};
-use node::NodeConfig;
+use ::quorate_tests::wait::eventually;
+use ::quorate_tests::{ClusterSetup, TcpNetwork};
 use quorate::{Host, Raft, Tcp};
-use storage_file::SharedFileLog;
+use quorate_consensus_api::{Membership, NodeId};
+use quorate_node::NodeConfig;
+use quorate_storage_file::SharedFileLog;
 
 use super::actors::all_keys;
 use super::table::{Append, Lookup, Table};

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
+use quorate_consensus_api::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use crate::{Key, KeyRange, Partition};

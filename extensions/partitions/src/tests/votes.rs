@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, DiskSpace, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, NodeId, Op,
     Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };

@@ -6,12 +6,12 @@ use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{Engine, GroupId, NodeId};
-use node::{Host, NodeConfig};
 use quorate::config::MultiPaxosConfig;
 use quorate::{MultiPaxos, Paxos, Raft};
-use storage_file::SharedFileLog;
-use testkit::hosts::{Boot, BootError, Scenario, Setup, Simulation};
+use quorate_consensus_api::{Engine, GroupId, NodeId};
+use quorate_node::{Host, NodeConfig};
+use quorate_storage_file::SharedFileLog;
+use quorate_testkit::hosts::{Boot, BootError, Scenario, Setup, Simulation};
 
 use super::actors::{Actor, all_keys};
 use super::files::Files;

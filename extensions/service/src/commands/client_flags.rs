@@ -1,10 +1,10 @@
 //! [`ClientFlags`]: the flags with which a subcommand reaches a running cluster.
 
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use program::Explanation;
 use quorate::config::ClientConfig;
 use quorate::{Client, Queryable};
 use quorate_cli::internal::{Options, with_shared_flags};
+use quorate_program::Explanation;
 
 /// The flags and the environment variables that the built-in commands have for the endpoints and
 /// the credentials. Flatten them into the flags of your own

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use program::{Explain, Explanation};
 use quorate::StartError;
 use quorate::internal::{EntryReader, open_entries, select_replay};
 use quorate::machine::{Index, LogTime};
 use quorate::offline::{History, HistoryError, Until};
 use quorate::storage::{Entry, StorageError};
 use quorate_cli::internal::Options;
+use quorate_program::{Explain, Explanation};
 use tokio::runtime::Runtime;
 
 /// Interval of the reads while a running member has no further entry.

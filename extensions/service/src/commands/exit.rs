@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use program::Explanation;
 use quorate_cli::internal::Failure;
+use quorate_program::Explanation;
 
 /// The exit codes of `call`, for its help.
 pub(super) const HELP: &str = "Exit codes:

@@ -1,8 +1,8 @@
 //! Converts between the service's types and the JSON that people type and read.
 
 use encoding_rs::UTF_8;
-use program::Explanation;
 use quorate::machine::SerdePayload;
+use quorate_program::Explanation;
 
 use crate::commands::exit::{Code, Exit};
 use crate::finite;

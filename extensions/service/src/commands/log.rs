@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{ArgMatches, Args, Command};
-use program::Explanation;
 use quorate::changes::ChangePosition;
 use quorate::internal::CommandFinder;
 use quorate::machine::LogTime;
 use quorate::offline::Until;
 use quorate_cli::internal::Options;
+use quorate_program::Explanation;
 use tokio::runtime::Runtime;
 
 use crate::commands::entries::Entries;

@@ -4,10 +4,10 @@ use std::fmt::Debug;
 use std::io::{self, BufWriter, StdoutLock, Write};
 
 use bytes::Bytes;
-use program::{Explanation, printable};
 use quorate::changes::ChangePosition;
 use quorate::machine::{LogTime, SerdePayload};
 use quorate::offline::{ReplayError, Until};
+use quorate_program::{Explanation, printable};
 
 use crate::commands::exit::Exit;
 use crate::commands::json;

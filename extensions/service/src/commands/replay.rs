@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::{env, fs, process};
 
 use clap::{ArgMatches, Args, Command};
-use program::Explanation;
-use program::replay::{RehearseOptions, ReplayOptions};
 use quorate::StateMachine;
 use quorate::internal::{program_name, select_replay};
 use quorate::offline::{Replay, Until};
 use quorate_cli::internal::interruption;
+use quorate_program::Explanation;
+use quorate_program::replay::{RehearseOptions, ReplayOptions};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 

@@ -5,12 +5,12 @@ use std::io::{self, BufRead, IsTerminal};
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
-use program::{Explain, Explanation, duration, print_error};
 use quorate::config::ClientConfig;
 use quorate::internal::program_name;
 use quorate::machine::SerdePayload;
 use quorate::{Client, Error, Queryable, ReadLevel};
 use quorate_cli::internal::Options;
+use quorate_program::{Explain, Explanation, duration, print_error};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 

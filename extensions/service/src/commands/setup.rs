@@ -1,7 +1,7 @@
 //! The first steps of the commands: their flags, and the logging.
 
 use clap::{ArgMatches, FromArgMatches};
-use program::{LogFormat, Logging};
+use quorate_program::{LogFormat, Logging};
 
 use crate::commands::exit::{Code, Exit};
 

@@ -8,9 +8,6 @@ use std::ops::RangeInclusive;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
-use consensus_api::internal::OptionField;
-use program::Explanation;
-use program::resources::memory_limit_bytes;
 #[cfg(feature = "multi-paxos")]
 use quorate::config::MultiPaxosConfig;
 #[cfg(feature = "paxos")]
@@ -20,8 +17,11 @@ use quorate::config::RaftConfig;
 use quorate::config::{
     ArchiverConfig, ClientListenerConfig, FileLogConfig, NodeConfig, OptionError, TcpConfig,
 };
+use quorate_consensus_api::internal::OptionField;
 use quorate_discovery::DiscoveryConfig;
-use status_page::StatusPageConfig;
+use quorate_program::Explanation;
+use quorate_program::resources::memory_limit_bytes;
+use quorate_status_page::StatusPageConfig;
 
 use self::value::as_value;
 

@@ -3,9 +3,9 @@
 use std::any::Any;
 use std::time::Duration;
 
-use consensus_api::internal::Amount;
-use program::{duration, size};
 use quorate::config::{ApplyOn, LeaderPlacement, SnapshotSource};
+use quorate_consensus_api::internal::Amount;
+use quorate_program::{duration, size};
 
 /// The value of an option, whatever its type. Each method gets the name of the `option`, which says
 /// whether a number counts bytes.
@@ -188,7 +188,7 @@ pub(crate) fn boolean(text: &str) -> Result<bool, String> {
 
 impl Scalar for String {
     fn parse(_: &str, text: &str) -> Result<Self, String> {
-        Ok(program::name::parse(text))
+        Ok(quorate_program::name::parse(text))
     }
 
     fn show(&self, _: &str) -> String {

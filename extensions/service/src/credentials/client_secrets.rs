@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::Explanation;
 use quorate::client::{ClientAccess, Permission};
+use quorate_program::Explanation;
 
 use crate::credentials::reload::Reloader;
 

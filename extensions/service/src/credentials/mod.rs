@@ -9,12 +9,12 @@ pub(crate) mod tls;
 use std::path::PathBuf;
 
 use clap::Args;
-use program::Explanation;
 use quorate::Tcp;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::health::Findings;
 #[cfg(feature = "tls")]
 use quorate::transport::{Tls, TransportError};
+use quorate_program::Explanation;
 
 pub use self::client_secrets::ClientSecretOptions;
 pub use self::reload::Reloader;

@@ -4,11 +4,11 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use consensus_api::internal::lock;
-use credentials::{Secret, printable};
-use program::{Explanation, signals};
 use quorate::NodeId;
 use quorate::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::internal::lock;
+use quorate_net::{Secret, printable};
+use quorate_program::{Explanation, signals};
 
 /// The reloadable credentials of a member. Clones share them.
 ///

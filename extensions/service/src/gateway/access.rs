@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
-use credentials::{ByteStream, Socket};
 use quorate::NodeId;
 use quorate::client::{ClientAccess, Permission};
 use quorate::internal::HttpAccess;
-use status_page::internal::{has_allowed_host, parse_authorization};
+use quorate_net::{ByteStream, Socket};
+use quorate_status_page::internal::{has_allowed_host, parse_authorization};
 
 use super::PORT;
 use super::error::GatewayError;

@@ -6,10 +6,10 @@ use axum::extract::rejection::QueryRejection;
 use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use program::{Explain, Explanation};
 use quorate::Error;
 use quorate::changes::ChangeError;
 use quorate::runtime::KeyedError;
+use quorate_program::{Explain, Explanation};
 use serde_json::{Value, json};
 
 /// Number of bytes that are kept at each end of a long cause, which may quote a whole request.
@@ -85,7 +85,7 @@ impl GatewayError {
     /// Logs a panic in `work`, and creates its error. The message of the panic may reveal the state
     /// of the service, so the client does not get it.
     pub(super) fn panicked(work: &str, message: &str) -> Self {
-        tracing::error!("{work} panicked: {}", credentials::printable(message));
+        tracing::error!("{work} panicked: {}", quorate_net::printable(message));
         let cause = format!("{work} panicked");
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "panic", cause)
             .with_remedy("see the log of the member")

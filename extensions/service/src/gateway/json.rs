@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use axum::http::StatusCode;
 use bytes::Bytes;
-use credentials::saved;
 use quorate::internal::caught;
+use quorate_net::saved;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::error::Category;

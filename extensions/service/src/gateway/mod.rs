@@ -51,11 +51,11 @@ use std::io;
 use std::net::SocketAddr;
 
 use axum::Router;
-use credentials::internal::{PortTask, ResponseBudget};
 use futures::FutureExt;
 use quorate::Node;
 use quorate::client::ClientAccess;
 use quorate::config::ClientListenerConfig;
+use quorate_net::internal::{PortTask, ResponseBudget};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

@@ -8,11 +8,11 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::post;
 use bytes::Bytes;
-use credentials::internal::{LoadShedder, ResponseBudget};
 use quorate::internal::{INTERNAL_COMMAND, NodeInternals, caught};
 use quorate::machine::{Index, SerdePayload};
 use quorate::runtime::{IdempotencyKey, KeyedError};
 use quorate::{Node, ReadLevel};
+use quorate_net::internal::{LoadShedder, ResponseBudget};
 use serde::{Deserialize, Serialize};
 
 use super::error::{GatewayError, json_response};

@@ -8,9 +8,9 @@ use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
-use credentials::internal::{ResponseBudget, ResponsePermit, SMALL_BYTES_MAX};
 use hyper::body::{Frame, SizeHint};
 use quorate::machine::Index;
+use quorate_net::internal::{ResponseBudget, ResponsePermit, SMALL_BYTES_MAX};
 use serde_json::json;
 
 use super::error::{GatewayError, json_response};

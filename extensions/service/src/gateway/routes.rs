@@ -8,9 +8,9 @@ use axum::extract::{DefaultBodyLimit, RawPathParams, Request};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn, map_response};
 use axum::response::{IntoResponse, Response};
-use credentials::internal::ResponseBudget;
 use futures::FutureExt;
 use quorate::client::Permission;
+use quorate_net::internal::ResponseBudget;
 
 use super::error::GatewayError;
 use super::{http_port, response};

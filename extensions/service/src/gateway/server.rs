@@ -10,16 +10,16 @@ use axum::Router;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use credentials::ByteStream;
-use credentials::internal::{
-    AcceptLoop, Admission, ConnectionLimit, RequestBudget, RequestPermit, SMALL_BYTES_MAX,
-};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::upgrade::OnUpgrade;
 use quorate::client::{Permission, enable_keepalive};
 use quorate::config::ClientListenerConfig;
 use quorate::internal::caught;
+use quorate_net::ByteStream;
+use quorate_net::internal::{
+    AcceptLoop, Admission, ConnectionLimit, RequestBudget, RequestPermit, SMALL_BYTES_MAX,
+};
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;

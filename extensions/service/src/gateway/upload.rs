@@ -7,8 +7,8 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::EXPECT;
 use bytes::Bytes;
-use credentials::internal::{RequestBudget, RequestPermit, SMALL_BYTES_MAX};
 use futures::StreamExt;
+use quorate_net::internal::{RequestBudget, RequestPermit, SMALL_BYTES_MAX};
 use tokio::time::timeout;
 
 use super::error::GatewayError;

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use program::{Explain, Explanation};
 use quorate::admin::AdminClient;
 use quorate::archive::{Archiver, ArchiverConfig, ArchiverEvent};
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Secret};
@@ -14,6 +13,7 @@ use quorate::health::{Condition, HealthCheckGuard, ProblemKind};
 use quorate::machine::Index;
 use quorate::transport::{Incoming, IncomingSender};
 use quorate::{ClientListener, Node, Queryable};
+use quorate_program::{Explain, Explanation};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

@@ -57,7 +57,7 @@ impl CommonOptions {
 
 #[allow(clippy::unnecessary_wraps, reason = "the signature of a value parser")]
 fn name(text: &str) -> Result<String, String> {
-    Ok(program::name::parse(text))
+    Ok(quorate_program::name::parse(text))
 }
 
 fn label(text: &str) -> Result<(String, String), &'static str> {

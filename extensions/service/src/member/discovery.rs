@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use program::{Explanation, address, duration};
 use quorate_discovery::{Discovery, DiscoveryConfig};
+use quorate_program::{Explanation, address, duration};
 
 use crate::credentials::Credentials;
 use crate::member::common_options::CommonOptions;

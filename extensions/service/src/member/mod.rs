@@ -18,11 +18,11 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-use program::Explanation;
 use quorate::health::HealthCheckGuard;
 use quorate::{ClientListener, FileLog, Node, Queryable, StartError, StateMachine, Tcp};
 use quorate_discovery::Discovery;
-use status_page::StatusPage;
+use quorate_program::Explanation;
+use quorate_status_page::StatusPage;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use program::{address, node_id};
+use quorate_program::{address, node_id};
 
 use crate::credentials::CredentialOptions;
 use crate::member::common_options::CommonOptions;

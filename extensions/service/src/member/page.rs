@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
-use program::{Explanation, address};
 use quorate_discovery::Discovery;
-use status_page::{MetricsText, PageTls, StatusPageConfig};
+use quorate_program::{Explanation, address};
+use quorate_status_page::{MetricsText, PageTls, StatusPageConfig};
 use tokio::sync::Mutex;
 
 use crate::credentials::handshake::throttled;

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use program::{Explanation, address, node_id};
 use quorate::transport::Peers;
+use quorate_program::{Explanation, address, node_id};
 
 /// Converts the list of the command-line `option` to [`Peers`]. Fails if the list names a member
 /// twice.

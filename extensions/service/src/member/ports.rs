@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use program::Explanation;
+use quorate_program::Explanation;
 use tokio::net::lookup_host;
 
 /// Fails if two of the `listeners` cannot both be open. Each listener is an option and its address.

@@ -5,12 +5,12 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use program::Explanation;
 use quorate::client::ClientAccess;
 use quorate::engine::EngineName;
 use quorate::transport::{Peers, TcpListener as PeerListener};
 use quorate::{NodeId, Tcp};
 use quorate_discovery::{Assignment, Discovery};
+use quorate_program::Explanation;
 
 use crate::configs::Configs;
 use crate::credentials::{Credentials, Reloader};

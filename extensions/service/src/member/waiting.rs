@@ -4,10 +4,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use program::Explanation;
 use quorate::client::{ClientAccess, WaitingListener};
 use quorate_discovery::Discovery;
-use status_page::{StatusPage, StatusPageConfig};
+use quorate_program::Explanation;
+use quorate_status_page::{StatusPage, StatusPageConfig};
 use tokio::net::TcpListener;
 
 use crate::credentials::Credentials;

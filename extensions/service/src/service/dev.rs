@@ -4,9 +4,9 @@ use std::io::{Write, stdout};
 use std::path::PathBuf;
 
 use clap::{Args, Command, value_parser};
-use program::{Explanation, LogOptions, printable};
 use quorate::client::Permission;
 use quorate::engine::EngineName;
+use quorate_program::{Explanation, LogOptions, printable};
 
 use crate::configs::Configs;
 use crate::credentials::Reloader;

@@ -6,9 +6,9 @@ use std::fmt;
 use axum::Router;
 use clap::{ArgMatches, FromArgMatches};
 use futures::future::BoxFuture;
-use program::Explanation;
 use quorate::machine::Failure;
 use quorate::{Node, StateMachine};
+use quorate_program::Explanation;
 
 use crate::member::MemberSetup;
 

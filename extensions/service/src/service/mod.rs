@@ -16,11 +16,11 @@ use std::process::ExitCode;
 
 use axum::Router;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use program::{Explanation, report_error};
 use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
 use quorate::engine::{Engine, EngineName};
 use quorate::internal::set_program_name;
 use quorate::outbox::{Delivery, Outbox};
+use quorate_program::{Explanation, report_error};
 use tokio::runtime::Runtime;
 
 use self::dev::DevOptions;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command};
-use program::{Explanation, LogOptions, address, systemd};
 use quorate::Node;
 use quorate::client::Permission;
 use quorate::engine::EngineName;
-use status_page::PagePassword;
+use quorate_program::{Explanation, LogOptions, address, systemd};
+use quorate_status_page::PagePassword;
 
 use crate::configs::Configs;
 use crate::credentials::Reloader;

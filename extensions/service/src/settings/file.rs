@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use clap::{Arg, Command};
-use credentials::saved;
+use quorate_net::saved;
 use toml::de::{DeTable, DeValue};
 
 use crate::settings::setting::{self, Setting, is_list};

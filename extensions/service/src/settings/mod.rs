@@ -33,7 +33,7 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use program::{command_line, printable};
+use quorate_program::{command_line, printable};
 
 use self::environment::{Environment, variable};
 use self::setting::{CONFIG, Setting};

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::builder::{ArgAction, PossibleValue};
 use clap::{Arg, Command};
-use program::command_line::clean_value;
+use quorate_program::command_line::clean_value;
 
 use crate::configs::value::boolean;
 

@@ -4,12 +4,12 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::tests::browser::Browser;
-use ::tests::generated::is_blessing;
+use ::quorate_tests::browser::Browser;
+use ::quorate_tests::generated::is_blessing;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use consensus_api::{ConnectionState, Index, Membership, NodeId};
-use node::Status;
+use quorate_consensus_api::{ConnectionState, Index, Membership, NodeId};
+use quorate_node::Status;
 use sha2::{Digest, Sha256};
 use tokio::runtime::Runtime;
 
@@ -115,7 +115,7 @@ fn page_renders_each_state_in_light_dark_and_phone_layouts() {
     let runtime = Runtime::new().unwrap();
     let follower = Status {
         node: NodeId(2),
-        role: consensus_api::Role::Follower,
+        role: quorate_consensus_api::Role::Follower,
         peers: Vec::new(),
         ..leader()
     };
@@ -200,7 +200,11 @@ fn screenshot_of_manual_shows_problem_and_remedies() {
     let png = browser.png();
     assert!(png.starts_with(b"\x89PNG"));
     if is_blessing() {
-        fs::write(::tests::root().join("docs/images/status-page.png"), png).unwrap();
+        fs::write(
+            ::quorate_tests::root().join("docs/images/status-page.png"),
+            png,
+        )
+        .unwrap();
     }
 }
 

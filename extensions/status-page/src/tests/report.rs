@@ -1,7 +1,9 @@
 //! Tests of the JSON report for various statuses.
 
-use consensus_api::{ConnectionState, Index, Membership, NodeId, PeerRefusalKind, Role, StoreId};
-use node::{Removal, Status, StoreRefusal};
+use quorate_consensus_api::{
+    ConnectionState, Index, Membership, NodeId, PeerRefusalKind, Role, StoreId,
+};
+use quorate_node::{Removal, Status, StoreRefusal};
 use serde_json::{Value, json};
 use std::time::Duration;
 

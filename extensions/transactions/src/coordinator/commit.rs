@@ -15,9 +15,9 @@ use std::future::poll_fn;
 use std::pin::pin;
 
 use bytes::Bytes;
-use consensus_api::Time;
 use futures::channel::oneshot;
 use futures::future::join_all;
+use quorate_consensus_api::Time;
 use quorate_partitions::{Error as RouteError, KeyRange};
 
 use crate::access_set::AccessSet;

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Time;
-use consensus_api::internal::lock;
+use quorate_consensus_api::Time;
+use quorate_consensus_api::internal::lock;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::access_set::check_key;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::GroupId;
+use quorate_consensus_api::GroupId;
 use tokio::task::{AbortHandle, JoinSet};
 
 /// Key of a background job that may block for long. At most one job per key is in flight.

@@ -18,11 +18,11 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use consensus_api::Time;
-use consensus_api::internal::lock;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{BoxFuture, Shared, select};
+use quorate_consensus_api::Time;
+use quorate_consensus_api::internal::lock;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 

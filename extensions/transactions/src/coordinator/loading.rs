@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::Time;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use quorate_consensus_api::Time;
 use quorate_partitions::KeyRange;
 
 use crate::coordinator::{ByGroup, Coordinator};

@@ -5,9 +5,9 @@
 //! new write at or before its *closed* timestamp. The *resolution* of a lock applies or discards
 //! the holder's writes, and releases the lock.
 
-use consensus_api::{GroupId, Time};
 use futures::future::{join, join_all};
 use futures::{StreamExt, stream};
+use quorate_consensus_api::{GroupId, Time};
 use quorate_partitions::{Key, KeyRange, Span};
 
 use crate::coordinator::Coordinator;

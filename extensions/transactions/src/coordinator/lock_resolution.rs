@@ -8,7 +8,7 @@
 //! decision, the *verdict*. *Log time* is the timestamp of a log entry, which is equal on all
 //! replicas.
 
-use consensus_api::Time;
+use quorate_consensus_api::Time;
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;

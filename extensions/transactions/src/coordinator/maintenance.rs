@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{NodeId, Time};
 use futures::future::join_all;
+use quorate_consensus_api::{NodeId, Time};
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::jobs::{Job, Jobs};
@@ -236,7 +236,7 @@ fn expiry_step(key: &Bytes, usage: &Usage, sequences: &Sequences) -> Option<Step
 
 #[cfg(test)]
 mod tests {
-    use testkit::Random;
+    use quorate_testkit::Random;
 
     use super::*;
 

@@ -27,9 +27,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::Backoff;
-use consensus_api::internal::lock;
-use consensus_api::{Clock, GroupId, Prng, Time};
+use quorate_consensus_api::internal::Backoff;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::{Error as RouteError, Span};
 use smallvec::SmallVec;
 use tokio::runtime::Handle;

@@ -13,8 +13,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::Time;
 use futures::future::try_join_all;
+use quorate_consensus_api::Time;
 
 use crate::coordinator::lock_resolution::LockOutcome;
 use crate::coordinator::{ByGroup, Coordinator};

@@ -17,10 +17,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::lock;
-use consensus_api::{Clock, Time};
 use futures::FutureExt;
 use futures::channel::oneshot;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Clock, Time};
 use quorate_partitions::Error as RouteError;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::Time;
 use futures::channel::oneshot;
 use futures::future::join_all;
+use quorate_consensus_api::Time;
 use quorate_partitions::{KeyRange, Span};
 
 use crate::access_set::AccessSet;

@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::Time;
 use futures::future::join_all;
+use quorate_consensus_api::Time;
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::jobs::{Job, Jobs};

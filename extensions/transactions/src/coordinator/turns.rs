@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Time;
 use futures::channel::oneshot;
 use futures::future::join_all;
+use quorate_consensus_api::Time;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::coordinator::key_queue::{Handoff, PendingCommit, Turn, signal};

@@ -15,7 +15,7 @@ mod version_1;
 use std::slice;
 
 use bytes::Bytes;
-use consensus_api::{LogTime, NodeId};
+use quorate_consensus_api::{LogTime, NodeId};
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;

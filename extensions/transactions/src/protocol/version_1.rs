@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{LogTime, NodeId};
+use quorate_consensus_api::{LogTime, NodeId};
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 

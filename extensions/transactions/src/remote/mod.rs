@@ -12,8 +12,8 @@ mod route;
 
 use std::io;
 
-use client::{ClientAccess, ClientListener};
-use consensus_api::Payload;
+use quorate_client::{ClientAccess, ClientListener};
+use quorate_consensus_api::Payload;
 use quorate_partitions::internal::open_listener;
 use quorate_partitions::{Partitions, RemotePartitions};
 use tokio::net::ToSocketAddrs;

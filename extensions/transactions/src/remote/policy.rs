@@ -8,9 +8,9 @@ use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
-use client::Permission;
-use consensus_api::Payload;
 use futures::future::BoxFuture;
+use quorate_client::Permission;
+use quorate_consensus_api::Payload;
 use quorate_partitions::{ClientPolicy, Error as RouteError};
 use serde::{Deserialize, Serialize};
 

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use client::Permission;
-use consensus_api::{GroupId, Time};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorate_client::Permission;
+use quorate_consensus_api::{GroupId, Time};
 use quorate_partitions::internal::{HostChannel, RequestsUntil, remote_admin};
 use quorate_partitions::{Error, PartitionsAdmin, RemotePartitions, Span};
 

@@ -11,8 +11,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::NodeId;
 use imbl::OrdMap;
+use quorate_consensus_api::NodeId;
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 

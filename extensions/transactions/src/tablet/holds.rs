@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::LogTime;
 use imbl::OrdMap;
+use quorate_consensus_api::LogTime;
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};
 

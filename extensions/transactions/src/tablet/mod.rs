@@ -31,8 +31,10 @@ use std::convert::identity;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, LogTime, NodeId, Queryable, StateMachine, snapshot_with_serde};
 use imbl::OrdMap;
+use quorate_consensus_api::{
+    ApplyContext, LogTime, NodeId, Queryable, StateMachine, snapshot_with_serde,
+};
 use quorate_partitions::{Impediment, Key, KeyRange, Partition};
 use serde::{Deserialize, Serialize};
 

@@ -6,9 +6,9 @@ mod holds;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, Index, LogTime, Payload, Queryable, StateMachine};
+use quorate_consensus_api::{ApplyContext, Index, LogTime, Payload, Queryable, StateMachine};
 use quorate_partitions::{KeyRange, Partition};
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::Tablet;
 use crate::name::{Attempt, TransactionName};

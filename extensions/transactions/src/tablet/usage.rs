@@ -3,7 +3,7 @@
 //! A *tablet* is the part of a table in one partition. An *attempt* is one try to commit a
 //! transaction. A commit is *settled* once all its partitions have applied it.
 
-use consensus_api::LogTime;
+use quorate_consensus_api::LogTime;
 
 use crate::name::Attempt;
 use crate::protocol::{LEFTOVERS_MAX, Leftovers, LockRecord, TabletStatus, Usage};

@@ -168,7 +168,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::mem;
 
-    use consensus_api::{LogTime, Payload, Prng};
+    use quorate_consensus_api::{LogTime, Payload, Prng};
 
     use super::*;
 

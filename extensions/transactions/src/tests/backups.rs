@@ -9,7 +9,7 @@ use futures::executor::block_on;
 use futures::future::join;
 use quorate_partitions::backup::{Error, Restored, Summary};
 use quorate_partitions::internal::{Reader, Record};
-use testkit::hosts::{Process, Scenario as _};
+use quorate_testkit::hosts::{Process, Scenario as _};
 use tokio::io::{AsyncReadExt, duplex};
 
 use super::clients::{ClientState, Failure, KEYS, Plan, key, lists_of_entries};

@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::clients::key;
 use super::scripted::PARTITION_KEYS;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_partitions::KeyRange;
-use testkit::Random;
-use testkit::hosts::Process;
+use quorate_testkit::Random;
+use quorate_testkit::hosts::Process;
 
 use super::backups;
 use super::history::{History, Key, Lists, Operation, Response, SCANNED};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use consensus_api::LogTime;
-use testkit::hosts::WALL_START;
+use quorate_consensus_api::LogTime;
+use quorate_testkit::hosts::WALL_START;
 
 use super::clients::{Failure, Plan, key, lists};
 use super::history::Lists;

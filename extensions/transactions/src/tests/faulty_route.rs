@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, NodeId, Time};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
+use quorate_consensus_api::{GroupId, NodeId, Time};
 use quorate_partitions::{Error, Span};
-use testkit::Random;
-use testkit::hosts::Process;
+use quorate_testkit::Random;
+use quorate_testkit::hosts::Process;
 
 use super::turn_host::SimulatedTurnHost;
 use crate::protocol::{Answer, Command, Query, Reply, Resolution, Step};

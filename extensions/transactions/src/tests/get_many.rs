@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use consensus_api::Raw;
 use futures::FutureExt;
+use quorate_consensus_api::Raw;
 use quorate_partitions::KeyRange;
-use testkit::hosts::Process;
+use quorate_testkit::hosts::Process;
 
 use super::clients::{KEYS, key};
 use super::faulty_route::CommandFault;

@@ -1,7 +1,7 @@
 //! Transactions while the partition map or a replica lags.
 
-use consensus_api::GroupId;
-use testkit::hosts::{ReplicaFault, Simulation};
+use quorate_consensus_api::GroupId;
+use quorate_testkit::hosts::{ReplicaFault, Simulation};
 
 use super::clients::key;
 use super::faulty_route::CommandFault;

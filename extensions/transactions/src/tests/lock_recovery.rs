@@ -1,6 +1,6 @@
 //! Tests of the listing and the resolution of locks whose primary partition is lost.
 
-use client::Permission;
+use quorate_client::Permission;
 use quorate_partitions::ClientPolicy;
 
 use super::clients::{Plan, key};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{NodeId, Raw};
+use quorate_consensus_api::{NodeId, Raw};
 use quorate_partitions::KeyRange;
 
 use super::clients::{KEYS, key};

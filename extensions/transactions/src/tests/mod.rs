@@ -113,7 +113,7 @@ fn check_properties_on_model(seeds: Range<u64>) {
 
 /// Returns the seeds in `QUORATE_SEEDS`, or `0..count` if the variable is not set.
 fn more_seeds(count: u64) -> Range<u64> {
-    testkit::requested_seeds().unwrap_or(0..count)
+    quorate_testkit::requested_seeds().unwrap_or(0..count)
 }
 
 #[test]

@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, GroupId, Index, LogTime, NodeId, Queryable, StateMachine, Time};
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
+use quorate_consensus_api::{
+    ApplyContext, GroupId, Index, LogTime, NodeId, Queryable, StateMachine, Time,
+};
 use quorate_partitions::{Error, KeyRange, Partition, Span, stable_hash};
-use testkit::Random;
-use testkit::hosts::{Process, WALL_START};
+use quorate_testkit::Random;
+use quorate_testkit::hosts::{Process, WALL_START};
 
 use crate::Tablet;
 use crate::protocol::{Answer, Command, Query, Reply};

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Time;
-use testkit::hosts::Process;
+use quorate_consensus_api::Time;
+use quorate_testkit::hosts::Process;
 
 use super::history::{Property, Violation, require};
 use super::world::{HOSTS, Scenario, World};

@@ -3,14 +3,14 @@
 use std::io::Cursor;
 use std::time::Duration;
 
-use ::tests::ClusterSetup;
-use ::tests::skewed_clock::SkewedClock;
-use ::tests::wait::eventually;
+use ::quorate_tests::ClusterSetup;
+use ::quorate_tests::skewed_clock::SkewedClock;
+use ::quorate_tests::wait::eventually;
 use bytes::Bytes;
-use client::{ClientAccess, ClientListener, Permission, Secret};
-use consensus_api::LogTime;
 use futures::future::join_all;
 use quorate::Raft;
+use quorate_client::{ClientAccess, ClientListener, Permission, Secret};
+use quorate_consensus_api::LogTime;
 use quorate_partitions::internal::HostChannel;
 use quorate_partitions::{KeyRange, Partitions, RemoteBuilder, RemoteConfig, RemotePartitions};
 

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{LogTime, Raw};
+use quorate_consensus_api::{LogTime, Raw};
 use quorate_partitions::{Key, KeyRange};
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::clients::scan_all;
 use super::scripted::{SECOND, world};

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::{LogTime, Raw, Time};
-use testkit::hosts::WALL_START;
+use quorate_consensus_api::{LogTime, Raw, Time};
+use quorate_testkit::hosts::WALL_START;
 
 use super::clients::{Failure, KEYS, Plan, key, lists};
 use super::faulty_route::CommandFault;

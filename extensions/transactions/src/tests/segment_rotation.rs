@@ -5,7 +5,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use storage_file::internal::faulty::Operation;
+use quorate_storage_file::internal::faulty::Operation;
 
 use super::scripted::SECOND;
 use super::world::{Backend, Scenario, World};

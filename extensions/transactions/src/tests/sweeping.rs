@@ -1,8 +1,8 @@
 //! Tests of the sweeper, with locks that no request encounters.
 
 use bytes::Bytes;
-use consensus_api::Time;
 use futures::future::join_all;
+use quorate_consensus_api::Time;
 
 use super::clients::key;
 use super::scripted::{SECOND, world};

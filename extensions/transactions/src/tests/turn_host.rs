@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use consensus_api::Time;
 use futures::FutureExt;
 use futures::future::{BoxFuture, pending};
+use quorate_consensus_api::Time;
 use quorate_partitions::Error;
 
 use super::faulty_route::{FaultyRoute, Mechanism};

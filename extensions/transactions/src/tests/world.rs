@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId, Queryable, Time};
-use node::{Host, NodeConfig};
 use quorate::internal::HostInternals;
 use quorate::{MultiPaxos, Paxos, Raft};
+use quorate_consensus_api::{Engine, NodeId, Queryable, Time};
+use quorate_node::{Host, NodeConfig};
 use quorate_partitions::Partitions;
-use storage_file::SharedFileLog;
-use storage_file::internal::faulty::FaultPlan;
-use storage_file::internal::simulated::SimulatedDisk;
-use testkit::Random;
-use testkit::hosts::{Boot, BootError, Fault, Process, Scenario as _, Setup, Simulation};
+use quorate_storage_file::SharedFileLog;
+use quorate_storage_file::internal::faulty::FaultPlan;
+use quorate_storage_file::internal::simulated::SimulatedDisk;
+use quorate_testkit::Random;
+use quorate_testkit::hosts::{Boot, BootError, Fault, Process, Scenario as _, Setup, Simulation};
 
 use super::backups::take_repeatedly;
 use super::clients::{Client, ClientState, KEYS, key, read_lists, row_key};
@@ -190,7 +190,7 @@ impl Scenario {
     }
 }
 
-impl testkit::hosts::Scenario for World {
+impl quorate_testkit::hosts::Scenario for World {
     type App = App;
 
     fn simulation(&mut self) -> &mut Simulation<App> {

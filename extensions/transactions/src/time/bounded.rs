@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
-use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 
 use crate::time::millis;
 
@@ -19,8 +19,8 @@ use crate::time::millis;
 ///
 /// ```
 /// use std::time::Duration;
-/// use consensus_api::Clock;
-/// use node::SystemClock;
+/// use quorate_consensus_api::Clock;
+/// use quorate_node::SystemClock;
 /// use quorate_transactions::time::BoundedClock;
 ///
 /// let clock = BoundedClock::new(SystemClock::new(), 200, Duration::from_secs(60));

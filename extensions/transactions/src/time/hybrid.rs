@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::LogTime;
+use quorate_consensus_api::LogTime;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -94,7 +94,7 @@ impl ClockAhead {
 ///
 /// ```
 /// use std::time::Duration;
-/// use consensus_api::LogTime;
+/// use quorate_consensus_api::LogTime;
 /// use quorate_transactions::time::HybridClock;
 ///
 /// let (mut sender, mut receiver) = (HybridClock::default(), HybridClock::default());

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{Clock, WallInterval};
+use quorate_consensus_api::{Clock, WallInterval};
 
 use crate::time::{HybridTime, sleep_until};
 

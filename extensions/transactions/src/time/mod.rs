@@ -59,7 +59,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use consensus_api::{Clock, Time};
+use quorate_consensus_api::{Clock, Time};
 
 pub use self::bounded::BoundedClock;
 pub use self::hybrid::{ClockAhead, HybridClock, HybridTime};

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
 use futures::FutureExt;
-use testkit::Random;
+use quorate_consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
+use quorate_testkit::Random;
 
 use super::{BoundedClock, ClockAhead, HybridClock, HybridTime, IntervalClock};
 

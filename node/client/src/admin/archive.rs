@@ -1,9 +1,9 @@
 //! The admin client's side of an archiver's calls.
 
-use consensus_api::internal::{FailureKind, Failures, RetrySafety};
-use consensus_api::{ClusterId, Error};
 use futures::future::join_all;
-use node::internal::{ArchiveReport, ArchiveSource, ArchiveTail};
+use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
+use quorate_consensus_api::{ClusterId, Error};
+use quorate_node::internal::{ArchiveReport, ArchiveSource, ArchiveTail};
 use tokio::time::timeout;
 
 use crate::admin::{AdminClient, READ_TIMEOUT, call_local, invalid, no_member, send_call};
@@ -14,7 +14,7 @@ use crate::protocol::archive::Supply;
 
 impl AdminClient {
     /// Ends the monitoring of the cluster's archives, and with it the problem
-    /// [`ArchiveLag`](consensus_api::health::ProblemKind::ArchiveLag). An archive whose
+    /// [`ArchiveLag`](quorate_consensus_api::health::ProblemKind::ArchiveLag). An archive whose
     /// [`Archiver`](crate::Archiver) runs is monitored again at once. No file changes.
     ///
     /// # Errors

@@ -7,10 +7,10 @@ mod tests;
 use std::pin::pin;
 
 use bytes::Bytes;
-use consensus_api::Error;
-use consensus_api::internal::{Failures, RetrySafety};
 use futures::future::join;
-use node::BackupInfo;
+use quorate_consensus_api::Error;
+use quorate_consensus_api::internal::{Failures, RetrySafety};
+use quorate_node::BackupInfo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex};
 
 use crate::admin::streaming::{Frame, Interruption, NUMBER, StreamingCall, next};
@@ -26,7 +26,7 @@ const RESTORE_UNKNOWN: &str =
 const RESTORE_TIMED_OUT: &str = "the node was sent the whole backup, and has not responded for 30 s; check its log, and restart it";
 
 impl AdminClient {
-    /// Writes a backup of the cluster's state to `to`, like [`Node::backup`](node::Node::backup),
+    /// Writes a backup of the cluster's state to `to`, like [`Node::backup`](quorate_node::Node::backup),
     /// from the first member that responds. The backup is streamed, so it needs little memory, and
     /// a slow writer slows down nothing else.
     ///
@@ -34,14 +34,14 @@ impl AdminClient {
     /// a restore detects. If `to` is a file, the caller must sync it.
     ///
     /// # Errors
-    /// The errors of [`Node::backup`](node::Node::backup); [`Error::Refused`] if this client may
+    /// The errors of [`Node::backup`](quorate_node::Node::backup); [`Error::Refused`] if this client may
     /// not administer, or if the connection broke.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
         self.backup_with(to, false, |_| ()).await
     }
 
     /// Writes a backup like [`backup`](Self::backup). If `is_local` is set, uses
-    /// [`Node::backup_local`](node::Node::backup_local), which needs no leader. Calls `described`
+    /// [`Node::backup_local`](quorate_node::Node::backup_local), which needs no leader. Calls `described`
     /// with the backup's metadata as soon as the header has arrived; the checksum is still 0 then.
     ///
     /// # Errors

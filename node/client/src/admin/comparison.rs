@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Error;
 use futures::future::join_all;
+use quorate_consensus_api::Error;
 use tokio::time::timeout;
 
 use crate::admin::streaming::{Frame, IDLE_TIMEOUT, StreamingCall};
@@ -26,9 +26,9 @@ impl AdminClient {
     /// addresses. All digests describe the same log position, so replicas with different digests
     /// have diverged. The cluster keeps serving, and each member reads its whole state.
     ///
-    /// A state in memory is described by its [`digest`](consensus_api::StateMachine::digest), or
-    /// else by its [canonical snapshot](consensus_api::Snapshot::write_canonical). A state on disk
-    /// needs [`digest_view`](node::DiskStateMachine::digest_view).
+    /// A state in memory is described by its [`digest`](quorate_consensus_api::StateMachine::digest), or
+    /// else by its [canonical snapshot](quorate_consensus_api::Snapshot::write_canonical). A state on disk
+    /// needs [`digest_view`](quorate_node::DiskStateMachine::digest_view).
     ///
     /// # Errors
     /// The errors of [`noop_write`](Self::noop_write), which marks the position.

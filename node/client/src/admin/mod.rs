@@ -8,12 +8,12 @@ mod streaming;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use consensus_api::internal::{FailureKind, Failures, RetrySafety};
-use consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
-use credentials::Secret;
 use futures::future::join_all;
-use node::internal::HealthInternals;
-use node::{Health, PlacementStatus, Status};
+use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
+use quorate_consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
+use quorate_net::Secret;
+use quorate_node::internal::HealthInternals;
+use quorate_node::{Health, PlacementStatus, Status};
 use tokio::time::timeout;
 
 pub(crate) use self::archive::MemberClient;
@@ -122,7 +122,7 @@ impl AdminClient {
         join_all(statuses).await
     }
 
-    /// Returns the address and the [cluster ID](node::Node::cluster_id) of each member, in the
+    /// Returns the address and the [cluster ID](quorate_node::Node::cluster_id) of each member, in the
     /// order of the configured addresses.
     pub async fn cluster_ids(&self) -> Vec<(&str, Result<Option<ClusterId>, Error>)> {
         let ids = self.members.iter().map(async |(address, remote)| {
@@ -140,7 +140,7 @@ impl AdminClient {
         join_all(ids).await
     }
 
-    /// Returns the address and the state of [leader placement](node::Node::leader_placement) of
+    /// Returns the address and the state of [leader placement](quorate_node::Node::leader_placement) of
     /// each member, in the order of the configured addresses. A member without a cluster ID reports
     /// no state.
     pub async fn leader_placements(&self) -> Vec<(&str, Result<Option<PlacementStatus>, Error>)> {
@@ -172,7 +172,7 @@ impl AdminClient {
         join_all(lists).await
     }
 
-    /// Returns the [health check](node::Node::health) of the first member that responds.
+    /// Returns the [health check](quorate_node::Node::health) of the first member that responds.
     ///
     /// # Errors
     /// An [unreachable](Error::is_unreachable) error if no member is reachable.
@@ -184,16 +184,16 @@ impl AdminClient {
     /// Returns the leader's current membership.
     ///
     /// # Errors
-    /// The errors of [`Node::members`](node::Node::members).
+    /// The errors of [`Node::members`](quorate_node::Node::members).
     pub async fn members(&self) -> Result<Membership, Error> {
         let response = self.send_call(AdminCall::Members).await?;
         Membership::decode(&response).map_err(|_| invalid(WireError("no valid membership")))
     }
 
-    /// Adds a learner. See [`Node::add_learner`](node::Node::add_learner).
+    /// Adds a learner. See [`Node::add_learner`](quorate_node::Node::add_learner).
     ///
     /// # Errors
-    /// The errors of [`Node::add_learner`](node::Node::add_learner); [`Error::Refused`] if this
+    /// The errors of [`Node::add_learner`](quorate_node::Node::add_learner); [`Error::Refused`] if this
     /// client may not administer.
     pub async fn add_learner(
         &self,
@@ -207,7 +207,7 @@ impl AdminClient {
         .await
     }
 
-    /// Promotes a learner to voter. See [`Node::promote`](node::Node::promote).
+    /// Promotes a learner to voter. See [`Node::promote`](quorate_node::Node::promote).
     ///
     /// # Errors
     /// The errors of [`add_learner`](Self::add_learner).
@@ -215,7 +215,7 @@ impl AdminClient {
         self.change(AdminCall::Promote { node: node.into() }).await
     }
 
-    /// Removes a member. See [`Node::remove`](node::Node::remove).
+    /// Removes a member. See [`Node::remove`](quorate_node::Node::remove).
     ///
     /// # Errors
     /// The errors of [`add_learner`](Self::add_learner).
@@ -227,7 +227,7 @@ impl AdminClient {
         .await
     }
 
-    /// Forces the removal of a member. See [`Node::force_remove`](node::Node::force_remove).
+    /// Forces the removal of a member. See [`Node::force_remove`](quorate_node::Node::force_remove).
     ///
     /// # Errors
     /// The errors of [`add_learner`](Self::add_learner).
@@ -239,7 +239,7 @@ impl AdminClient {
         .await
     }
 
-    /// Changes the peer address of a member. See [`Node::set_address`](node::Node::set_address).
+    /// Changes the peer address of a member. See [`Node::set_address`](quorate_node::Node::set_address).
     ///
     /// # Errors
     /// The errors of [`add_learner`](Self::add_learner).
@@ -255,7 +255,7 @@ impl AdminClient {
         .await
     }
 
-    /// Transfers leadership. See [`Node::transfer_leadership`](node::Node::transfer_leadership).
+    /// Transfers leadership. See [`Node::transfer_leadership`](quorate_node::Node::transfer_leadership).
     ///
     /// # Errors
     /// The errors of [`add_learner`](Self::add_learner).
@@ -264,10 +264,10 @@ impl AdminClient {
     }
 
     /// Raises the agreed version of the state machine. See
-    /// [`Node::finalize_upgrade`](node::Node::finalize_upgrade).
+    /// [`Node::finalize_upgrade`](quorate_node::Node::finalize_upgrade).
     ///
     /// # Errors
-    /// The errors of [`Node::finalize_upgrade`](node::Node::finalize_upgrade); [`Error::Refused`]
+    /// The errors of [`Node::finalize_upgrade`](quorate_node::Node::finalize_upgrade); [`Error::Refused`]
     /// if this client may not administer.
     pub async fn finalize_upgrade(&self, version: u32) -> Result<(), Error> {
         self.change(AdminCall::FinalizeUpgrade { version }).await
@@ -277,7 +277,7 @@ impl AdminClient {
     /// the snapshot.
     ///
     /// # Errors
-    /// The errors of [`Node::take_snapshot`](node::Node::take_snapshot); [`Error::Refused`] if this
+    /// The errors of [`Node::take_snapshot`](quorate_node::Node::take_snapshot); [`Error::Refused`] if this
     /// client may not administer.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
         let mut response = self.send_call(AdminCall::TakeSnapshot).await?;
@@ -292,7 +292,7 @@ impl AdminClient {
     /// Neither the state machine nor a change stream sees it.
     ///
     /// # Errors
-    /// The errors of [`Node::propose`](node::Node::propose); [`Error::Refused`] if this client may
+    /// The errors of [`Node::propose`](quorate_node::Node::propose); [`Error::Refused`] if this client may
     /// not administer. If `padding` is far larger than a command, the member closes the connection,
     /// which gives [`Error::OutcomeUnknown`].
     pub async fn noop_write(&self, padding: Bytes) -> Result<(), Error> {
@@ -303,7 +303,7 @@ impl AdminClient {
     /// permission allows it.
     ///
     /// # Errors
-    /// The errors of [`Node::read`](node::Node::read).
+    /// The errors of [`Node::read`](quorate_node::Node::read).
     pub async fn noop_read(&self) -> Result<(), Error> {
         self.send_call(AdminCall::NoopRead).await.map(drop)
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
-use consensus_api::Error;
-use credentials::{Reader, Writer};
+use quorate_consensus_api::Error;
+use quorate_net::{Reader, Writer};
 use tokio::time::timeout;
 
 use crate::client::remote::Remote;

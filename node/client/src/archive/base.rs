@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ClusterId, Index};
 use futures::future::join;
-use node::BackupInfo;
+use quorate_consensus_api::{ClusterId, Index};
+use quorate_node::BackupInfo;
 use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;

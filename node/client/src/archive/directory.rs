@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use node::internal::ArchiveWriter;
+use quorate_node::internal::ArchiveWriter;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 

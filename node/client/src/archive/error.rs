@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use consensus_api::OptionError;
-use consensus_api::internal::{Explain, Explanation};
+use quorate_consensus_api::OptionError;
+use quorate_consensus_api::internal::{Explain, Explanation};
 
 /// The reason why an [`Archiver`](crate::Archiver) cannot run. Its `Display` output names the cause
 /// and the remedy.

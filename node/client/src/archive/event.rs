@@ -3,9 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use consensus_api::{Index, LogTime};
-use credentials::printable;
-use node::internal::{Utc, byte_size};
+use quorate_consensus_api::{Index, LogTime};
+use quorate_net::printable;
+use quorate_node::internal::{Utc, byte_size};
 use tokio::time::Instant;
 
 /// The least time between two [`ArchiverEvent::Retrying`] without progress between them.

@@ -10,10 +10,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::internal::{Backoff, Cancellation};
-use consensus_api::{ClusterId, GroupId, Index, LogTime};
-use node::BackupInfo;
-use node::internal::{
+use quorate_consensus_api::internal::{Backoff, Cancellation};
+use quorate_consensus_api::{ClusterId, GroupId, Index, LogTime};
+use quorate_node::BackupInfo;
+use quorate_node::internal::{
     ArchiveEnd, ArchiveReport, ArchiveTail, ArchiveWriter, BackupInfoInternals, EntryFile,
 };
 use tokio::task::JoinSet;

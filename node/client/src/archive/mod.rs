@@ -23,8 +23,8 @@ pub(crate) mod reader;
 use std::path::PathBuf;
 use std::pin::pin;
 
-use consensus_api::ClusterId;
-use node::internal::ArchiveEnd;
+use quorate_consensus_api::ClusterId;
+use quorate_node::internal::ArchiveEnd;
 
 pub use self::config::ArchiverConfig;
 pub use self::error::ArchiverError;

@@ -1,8 +1,8 @@
 //! [`EntryReader`]: reads the committed entries of a running member, as an archiver does, but
 //! reports to no member.
 
-use consensus_api::{ClusterId, Entry, Index, LogTime};
-use node::internal::ArchiveTail;
+use quorate_consensus_api::{ClusterId, Entry, Index, LogTime};
+use quorate_node::internal::ArchiveTail;
 
 use crate::admin::AdminClient;
 use crate::archive::members::{Batch, Member, Miss};

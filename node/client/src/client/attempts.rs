@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety, lock};
-use consensus_api::{Error, Time};
+use quorate_consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety, lock};
+use quorate_consensus_api::{Error, Time};
 use tokio::time::{Instant, sleep};
 
 use crate::client::config::ClientConfig;
@@ -178,7 +178,7 @@ fn is_of_running_member(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Index;
+    use quorate_consensus_api::Index;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::options;
+use quorate_consensus_api::options;
 
 options! {
     /// Timeouts and backoff of a [`Client`](crate::Client).
@@ -15,7 +15,7 @@ options! {
     #[derive(Clone, PartialEq, Eq, Debug)]
     pub struct ClientConfig {
         /// Timeout of a request, including retries on all nodes. A command whose outcome is still
-        /// unknown then fails with [`OutcomeUnknown`](consensus_api::Error::OutcomeUnknown).
+        /// unknown then fails with [`OutcomeUnknown`](quorate_consensus_api::Error::OutcomeUnknown).
         request_timeout: Duration = [30 s] in [1 ms ..],
         /// Timeout of a single attempt. Should be a little longer than the nodes' own
         /// `request_timeout`. After half of this time, the client also sends a command of up to

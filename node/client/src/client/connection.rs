@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus_api::Error;
-use consensus_api::internal::lock;
-use credentials::{ByteStream, Reader, Socket, Writer};
+use quorate_consensus_api::Error;
+use quorate_consensus_api::internal::lock;
+use quorate_net::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 

@@ -1,6 +1,6 @@
 //! [`ClientCredentials`]: the secret, the TLS settings and the dialer of a client.
 
-use credentials::{ByteStream, Dialer, Secret, SharedDialer, Socket};
+use quorate_net::{ByteStream, Dialer, Secret, SharedDialer, Socket};
 
 #[cfg(feature = "tls")]
 use crate::client::tls::ClientTls;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use consensus_api::Error;
-use consensus_api::internal::{FailureKind, Failures, RetrySafety};
-use credentials::{ByteStream, Dialer, Socket, printable};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use quorate_consensus_api::Error;
+use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
+use quorate_net::{ByteStream, Dialer, Socket, printable};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::credentials::ClientCredentials;

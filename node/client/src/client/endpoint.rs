@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use consensus_api::{Error, NodeId, Queryable, SessionOp};
-use node::Node;
+use quorate_consensus_api::{Error, NodeId, Queryable, SessionOp};
+use quorate_node::Node;
 
 use crate::protocol::message::{Reply, Request};
 use crate::query::run_query;

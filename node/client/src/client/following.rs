@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use consensus_api::GroupId;
-use credentials::Dialer;
+use quorate_consensus_api::GroupId;
+use quorate_net::Dialer;
 
 use crate::client::credentials::ClientCredentials;
 use crate::client::endpoint::Endpoint;

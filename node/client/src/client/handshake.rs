@@ -2,8 +2,8 @@
 
 use std::io;
 
-use credentials::{ByteStream, PROOF_BYTES, Side, Socket, printable};
 use futures::FutureExt;
+use quorate_net::{ByteStream, PROOF_BYTES, Side, Socket, printable};
 use tokio::io::AsyncReadExt;
 
 use crate::client::credentials::ClientCredentials;
@@ -93,7 +93,7 @@ pub(crate) async fn client_handshake(
         .read_exact(&mut challenge[1..])
         .await
         .map_err(describe)?;
-    let key = secret.map(credentials::Secret::proving_key);
+    let key = secret.map(quorate_net::Secret::proving_key);
     let mut response = Vec::new();
     if let Some(key) = &key {
         response.push(PROOF);

@@ -6,9 +6,9 @@
 
 use std::pin::{Pin, pin};
 
-use consensus_api::Error;
 use futures::future::{Either, select};
-use node::SessionAnswer;
+use quorate_consensus_api::Error;
+use quorate_node::SessionAnswer;
 
 use crate::protocol::message::{Reply, Request};
 
@@ -60,7 +60,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use consensus_api::Index;
+    use quorate_consensus_api::Index;
 
     use super::*;
 

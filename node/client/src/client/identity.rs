@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ClusterId, Error};
-use credentials::{ByteStream, Socket, printable};
+use quorate_consensus_api::{ClusterId, Error};
+use quorate_net::{ByteStream, Socket, printable};
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;

@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
-use consensus_api::internal::{FailureKind, SlowTargets, ignore_poison, lock};
-use consensus_api::{Error, NodeId, Time};
+use quorate_consensus_api::internal::{FailureKind, SlowTargets, ignore_poison, lock};
+use quorate_consensus_api::{Error, NodeId, Time};
 use tokio::time::Instant;
 
 use crate::client::endpoint::Endpoint;

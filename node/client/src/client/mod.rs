@@ -28,10 +28,10 @@ use std::sync::{Arc, Mutex as SyncMutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE, lock};
-use consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
 use futures::future::BoxFuture;
-use node::{ReadLevel, SessionAnswer};
+use quorate_consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE, lock};
+use quorate_consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
+use quorate_node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 
@@ -64,7 +64,7 @@ const UNANSWERED: Error = Error::outcome_unknown(NO_RESPONSE);
 /// failed attempt took, and for at least 1 s.
 ///
 /// ```no_run
-/// # use consensus_api::Queryable;
+/// # use quorate_consensus_api::Queryable;
 /// use quorate_client::{Client, ClientConfig, ClientCredentials};
 ///
 /// # fn connect<S: Queryable>() -> Client<S> {
@@ -177,7 +177,7 @@ impl<S: Queryable> Client<S> {
     /// following the members if it gets a list.
     ///
     /// ```no_run
-    /// # use consensus_api::Queryable;
+    /// # use quorate_consensus_api::Queryable;
     /// # use quorate_client::{Client, Remote};
     /// # fn moved<S: Queryable>(client: Client<S>) {
     /// client.set_members(Remote::members("counters", [(4_u64, "10.0.0.4:6400"), (5, "10.0.0.5:6400")]));
@@ -560,7 +560,7 @@ fn name_index(level: ReadLevel, error: Error) -> Error {
 }
 
 /// Logs a response that does not decode, and returns the error for the caller.
-fn undecodable(error: &consensus_api::PayloadError, lost: Error) -> Error {
+fn undecodable(error: &quorate_consensus_api::PayloadError, lost: Error) -> Error {
     tracing::warn!(
         "a response does not decode, so client and members differ in their types: {error}"
     );

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use consensus_api::internal::lock;
-use consensus_api::{Error, GroupId, NodeId};
-use credentials::{ByteStream, Dialer, Secret, Socket, printable};
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{Error, GroupId, NodeId};
+use quorate_net::{ByteStream, Dialer, Secret, Socket, printable};
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard};
 
 use crate::client::connection::Connection;
@@ -480,7 +480,7 @@ impl Endpoint for Remote {
 
 #[cfg(test)]
 mod tests {
-    use node::ReadLevel;
+    use quorate_node::ReadLevel;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::join;
     use tokio::net::TcpListener;

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use consensus_api::SessionId;
-use consensus_api::internal::lock;
+use quorate_consensus_api::SessionId;
+use quorate_consensus_api::internal::lock;
 use tokio::sync::Notify;
 
 /// An open session, shared by the commands in flight.

@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use consensus_api::{ApplyContext, Prng, SessionId, StateMachine, snapshot_with_serde};
 use futures::FutureExt;
+use quorate_consensus_api::{ApplyContext, Prng, SessionId, StateMachine, snapshot_with_serde};
 use tokio::time::{Instant, sleep};
 
 use super::*;

@@ -7,9 +7,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::{Address, TransportError};
-use credentials::Socket;
-use credentials::tls::{self, Certificate, CertificateAudit, Source};
+use quorate_consensus_api::{Address, TransportError};
+use quorate_net::Socket;
+use quorate_net::tls::{self, Certificate, CertificateAudit, Source};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

@@ -15,12 +15,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::internal::{Backoff, Explain, lock};
-use consensus_api::{ClusterId, Error, Index, Membership, NodeId};
-use credentials::printable;
 use futures::future::join_all;
-use node::internal::HealthInternals;
-use node::{Health, Status};
+use quorate_consensus_api::internal::{Backoff, Explain, lock};
+use quorate_consensus_api::{ClusterId, Error, Index, Membership, NodeId};
+use quorate_net::printable;
+use quorate_node::internal::HealthInternals;
+use quorate_node::{Health, Status};
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};

@@ -4,9 +4,9 @@
 //! is a service with its own request type on the client port.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Encoding, Padded, Rest, Unused};
-use consensus_api::{ClusterId, Membership, NodeId, Wire, wire};
-use node::internal::{ArchiveReport, ArchiveTail};
+use quorate_consensus_api::internal::{Encoding, Padded, Rest, Unused};
+use quorate_consensus_api::{ClusterId, Membership, NodeId, Wire, wire};
+use quorate_node::internal::{ArchiveReport, ArchiveTail};
 
 use crate::protocol::permission::Permission;
 use crate::protocol::wire::WireError;

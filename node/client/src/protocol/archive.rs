@@ -1,8 +1,8 @@
 //! [`Supply`]: a member's response to an archiver, and its encoding.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Wire, record};
-use node::internal::{ArchiveSource, Continuation};
+use quorate_consensus_api::{Wire, record};
+use quorate_node::internal::{ArchiveSource, Continuation};
 
 use crate::protocol::wire::WireError;
 
@@ -74,7 +74,7 @@ impl Supply {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{ClusterId, Entry, Generation, GroupId, Index, LogTime, Prng};
+    use quorate_consensus_api::{ClusterId, Entry, Generation, GroupId, Index, LogTime, Prng};
 
     use super::*;
 

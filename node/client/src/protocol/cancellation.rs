@@ -4,7 +4,7 @@
 //! call with a further field.
 
 use bytes::Bytes;
-use consensus_api::Wire;
+use quorate_consensus_api::Wire;
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::wire::{self, Call};

@@ -1,7 +1,7 @@
 //! [`ReplicaDigest`], and its encoding.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Index, NodeId, Wire, wire};
+use quorate_consensus_api::{Index, NodeId, Wire, wire};
 
 use crate::protocol::wire::WireError;
 

@@ -2,7 +2,7 @@
 //!
 //! An *extension* is a service with its own request type on the client port.
 
-use consensus_api::Payload;
+use quorate_consensus_api::Payload;
 
 /// A request that an [`ExtensionClient`](crate::ExtensionClient) sends to an
 /// [`Extension`](crate::Extension).

@@ -7,9 +7,9 @@
 //! A *host* is a process that runs replicas of many *groups*, each with its own log.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Flag, Optional};
-use consensus_api::{GroupId, Index, NodeId, Role, Wire, wire};
-use node::Status;
+use quorate_consensus_api::internal::{Flag, Optional};
+use quorate_consensus_api::{GroupId, Index, NodeId, Role, Wire, wire};
+use quorate_node::Status;
 
 use crate::protocol::status::RoleName;
 use crate::protocol::wire::WireError;

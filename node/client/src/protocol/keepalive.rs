@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use credentials::ByteStream;
+use quorate_net::ByteStream;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 

@@ -4,8 +4,8 @@
 //! A *session* numbers a client's commands, so that the replicas detect retries.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Error, Index, Payload, SessionOp};
-use node::{ReadLevel, SessionAnswer};
+use quorate_consensus_api::{Error, Index, Payload, SessionOp};
+use quorate_node::{ReadLevel, SessionAnswer};
 
 /// A client's request to a member.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,7 +3,7 @@
 //! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extension*
 //! is a service with its own request type on the client port.
 
-use consensus_api::GroupId;
+use quorate_consensus_api::GroupId;
 
 /// The group in the handshake of a connection that only lists the groups and the extensions.
 const NO_GROUP: GroupId = GroupId(u32::MAX);

@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, Weak};
 
-use consensus_api::TransportError;
-use consensus_api::internal::lock;
+use quorate_consensus_api::TransportError;
+use quorate_consensus_api::internal::lock;
 
 /// The inputs of a configuration, such as certificate files.
 pub(crate) trait Sources: Clone {

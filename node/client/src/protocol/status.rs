@@ -20,14 +20,16 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::lock;
-use consensus_api::internal::{Encoding, Flag, List, Optional, Text, WithLength, ZeroIsNone};
-use consensus_api::{
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::{
+    Encoding, Flag, List, Optional, Text, WithLength, ZeroIsNone,
+};
+use quorate_consensus_api::{
     ClusterId, ConnectionState, EngineName, PeerConnection, PeerProgress, PeerRefusal,
     PeerRefusalKind, Role, StopCause, Wire, wire,
 };
-use node::internal::SNAPSHOT_FAILED;
-use node::{PlacementStatus, Removal, Status, StoreRefusal};
+use quorate_node::internal::SNAPSHOT_FAILED;
+use quorate_node::{PlacementStatus, Removal, Status, StoreRefusal};
 
 use crate::protocol::wire::{WireError, decode_stop_cause};
 
@@ -293,8 +295,8 @@ fn engine_name(name: String) -> Result<&'static str, WireError> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Generation, Index, Membership, NodeId, StoreId};
     use proptest::prelude::*;
+    use quorate_consensus_api::{Generation, Index, Membership, NodeId, StoreId};
 
     use super::*;
     use crate::protocol::tests::hex;
@@ -372,7 +374,7 @@ mod tests {
         assert_eq!(encode(&full(), None, None), hex(GOLDEN));
         let id = Some(ClusterId([7; 16]));
         let mut placement = PlacementStatus::default();
-        placement.reason = Some(node::PlacementReason::Zone);
+        placement.reason = Some(quorate_node::PlacementReason::Zone);
         let digits = format!("{GOLDEN} 07070707070707070707070707070707 02 00");
         assert_eq!(encode(&full(), id, Some(placement)), hex(&digits));
         let longer = hex(&format!("{digits} ff"));
@@ -397,7 +399,7 @@ mod tests {
         let status = full();
         let id = Some(ClusterId([7; 16]));
         let mut placement = PlacementStatus::default();
-        placement.reason = Some(node::PlacementReason::Zone);
+        placement.reason = Some(quorate_node::PlacementReason::Zone);
         assert_eq!(
             decode_cluster_id(encode(&status, id, Some(placement))),
             Ok(id)

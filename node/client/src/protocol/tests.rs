@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Error, GroupId, Index, NodeId, Role, SessionId, SessionOp};
-use node::{ReadLevel, SessionAnswer};
+use quorate_consensus_api::{Error, GroupId, Index, NodeId, Role, SessionId, SessionOp};
+use quorate_node::{ReadLevel, SessionAnswer};
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::digest::ReplicaDigest;

@@ -46,11 +46,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 /// A decoding error. The connection is closed after such an error.
-pub(crate) use consensus_api::MessageError as WireError;
-use consensus_api::internal::{Encoding, Explain, Optional, Rest};
-use consensus_api::{Error, GroupId, Index, NodeId, SessionId, SessionOp, StopCause, Wire, wire};
-use node::internal::AdminRefusal;
-use node::{ReadLevel, SessionAnswer};
+pub(crate) use quorate_consensus_api::MessageError as WireError;
+use quorate_consensus_api::internal::{Encoding, Explain, Optional, Rest};
+use quorate_consensus_api::{
+    Error, GroupId, Index, NodeId, SessionId, SessionOp, StopCause, Wire, wire,
+};
+use quorate_node::internal::AdminRefusal;
+use quorate_node::{ReadLevel, SessionAnswer};
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::{Reply, Request};

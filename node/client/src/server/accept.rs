@@ -2,8 +2,8 @@
 
 use std::io;
 
-use credentials::internal::{AcceptLoop, Admission, ConnectionLimit};
-use credentials::{ByteStream, Incoming};
+use quorate_net::internal::{AcceptLoop, Admission, ConnectionLimit};
+use quorate_net::{ByteStream, Incoming};
 use tokio::runtime::Handle;
 
 use crate::protocol::keepalive::enable_keepalive_if_tcp;

@@ -5,8 +5,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use consensus_api::health::Findings;
-use credentials::{ByteStream, Key, RefusalLog, Secret, Socket};
+use quorate_consensus_api::health::Findings;
+use quorate_net::{ByteStream, Key, RefusalLog, Secret, Socket};
 
 use crate::protocol::permission::Permission;
 #[cfg(feature = "tls")]
@@ -21,11 +21,11 @@ use crate::server::tls::ListenerTls;
 /// Once a secret is added, clients without a secret are refused.
 ///
 /// ```no_run
-/// # use consensus_api::Queryable;
+/// # use quorate_consensus_api::Queryable;
 /// use quorate_client::{ClientAccess, ClientListenerConfig, Permission, Secret};
 /// use tokio::net::TcpListener;
 ///
-/// # async fn open<S: Queryable>(node: node::Node<S, ()>) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn open<S: Queryable>(node: quorate_node::Node<S, ()>) -> Result<(), Box<dyn std::error::Error>> {
 /// let access = ClientAccess::default()
 ///     .secret(Permission::Write, Secret::from_file("/etc/orders/service.secret")?)
 ///     .secret(Permission::Administer, Secret::from_file("/etc/orders/operator.secret")?);
@@ -302,7 +302,7 @@ impl HttpAccess {
     /// because it verifies a proof of `secret`.
     pub fn permission_of(&self, secret: &[u8]) -> Option<Permission> {
         let key = Secret::new(secret).ok()?.proving_key();
-        let proof = key.proof(credentials::Side::Caller, &[], &[]);
+        let proof = key.proof(quorate_net::Side::Caller, &[], &[]);
         let (permission, _) = self.0.proven(&proof, &[], &[])?;
         Some(permission)
     }

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Error, GroupId, Index, PeerConnection};
 use futures::future::join;
-use node::internal::{AnyNode, HealthInternals, NodeInternals};
-use node::{Host, ReadLevel, Status};
+use quorate_consensus_api::{Error, GroupId, Index, PeerConnection};
+use quorate_node::internal::{AnyNode, HealthInternals, NodeInternals};
+use quorate_node::{Host, ReadLevel, Status};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;

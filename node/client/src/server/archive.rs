@@ -1,8 +1,8 @@
 //! The server side of an archiver's calls.
 
 use bytes::Bytes;
-use consensus_api::{ClusterId, Error};
-use node::internal::{AnyNode, ArchiveReport, ArchiveTail, NodeInternals};
+use quorate_consensus_api::{ClusterId, Error};
+use quorate_node::internal::{AnyNode, ArchiveReport, ArchiveTail, NodeInternals};
 
 use crate::protocol::archive::Supply;
 

@@ -1,7 +1,7 @@
 //! [`Reservation`]: the share of a listener's memory budgets that an outgoing frame holds.
 
 use bytes::Bytes;
-use credentials::internal::ResponsePermit;
+use quorate_net::internal::ResponsePermit;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// A frame to send, and the reservation that is held until the frame is written.

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use consensus_api::options;
-use credentials::internal::MemoryShares;
+use quorate_consensus_api::options;
+use quorate_net::internal::MemoryShares;
 
 options! {
     /// Limits and timeouts of a [`ClientListener`](crate::ClientListener).
     ///
     /// ```no_run
-    /// # use consensus_api::Queryable;
+    /// # use quorate_consensus_api::Queryable;
     /// # use quorate_client::ClientListenerConfig;
-    /// # async fn open<S: Queryable>(node: node::Node<S, ()>) -> std::io::Result<()> {
+    /// # async fn open<S: Queryable>(node: quorate_node::Node<S, ()>) -> std::io::Result<()> {
     /// let listener = ClientListenerConfig::default().connections_max(10_000).open("0.0.0.0:6400", node).await?;
     /// # Ok(()) }
     /// ```

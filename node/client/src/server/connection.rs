@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Error, NodeId};
-use credentials::internal::{
-    RequestBudget, RequestPermit, ResponseBudget, ResponsePermit, SMALL_BYTES_MAX, STALL_TIMEOUT,
-};
-use credentials::{ByteStream, Reader, Socket, Writer};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorate_consensus_api::{Error, NodeId};
+use quorate_net::internal::{
+    RequestBudget, RequestPermit, ResponseBudget, ResponsePermit, SMALL_BYTES_MAX, STALL_TIMEOUT,
+};
+use quorate_net::{ByteStream, Reader, Socket, Writer};
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{Error, Payload};
+use quorate_consensus_api::{Error, Payload};
 
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::message::{Reply, encode};
@@ -52,7 +52,7 @@ const UNSENDABLE: &str =
 ///     }
 /// }
 ///
-/// # async fn example(listener: ClientListener) -> Result<(), consensus_api::Error> {
+/// # async fn example(listener: ClientListener) -> Result<(), quorate_consensus_api::Error> {
 /// listener.add_extension(Version);
 /// let client = ExtensionClient::new("orders", ["10.0.0.1:6400"], ClientCredentials::default());
 /// println!("{}", client.call(&GetVersion).await?);

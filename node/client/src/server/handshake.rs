@@ -6,8 +6,8 @@
 use std::io;
 
 use bytes::Buf;
-use consensus_api::GroupId;
-use credentials::{ByteStream, PROOF_BYTES, Side, Socket};
+use quorate_consensus_api::GroupId;
+use quorate_net::{ByteStream, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
 use crate::protocol::keepalive::disable_user_timeout;
@@ -241,8 +241,8 @@ fn refusal(reason: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use credentials::Secret;
     use proptest::prelude::*;
+    use quorate_net::Secret;
     use tokio::io::AsyncWriteExt;
     use tokio::join;
     use tokio::net::{TcpListener, TcpStream};

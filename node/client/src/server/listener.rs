@@ -11,13 +11,13 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::health::Findings;
-use consensus_api::internal::lock;
-use consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
-use credentials::internal::{Admission, PortTask};
-use credentials::{ByteStream, Incoming, Socket};
-use node::internal::{AnyNode, NodeInternals};
-use node::{Host, Node};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
+use quorate_net::internal::{Admission, PortTask};
+use quorate_net::{ByteStream, Incoming, Socket};
+use quorate_node::internal::{AnyNode, NodeInternals};
+use quorate_node::{Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::time::timeout;
 

@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use consensus_api::{Error, GroupId, Membership};
-use node::Status;
-use node::internal::AnyNode;
+use quorate_consensus_api::{Error, GroupId, Membership};
+use quorate_node::Status;
+use quorate_node::internal::AnyNode;
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;

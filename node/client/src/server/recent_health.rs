@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Membership;
-use node::internal::{AnyNode, HealthInternals};
+use quorate_consensus_api::Membership;
+use quorate_node::internal::{AnyNode, HealthInternals};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

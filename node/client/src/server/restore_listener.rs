@@ -12,11 +12,13 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{ClusterName, Engine, Error, LogStorage, NodeId, StateMachine, StorageError};
-use credentials::internal::{Admission, PortTask};
-use credentials::{ByteStream, Incoming, Reader, Writer};
 use futures::future::{Either, select};
-use node::{BackupError, NewCluster, restore_backup};
+use quorate_consensus_api::{
+    ClusterName, Engine, Error, LogStorage, NodeId, StateMachine, StorageError,
+};
+use quorate_net::internal::{Admission, PortTask};
+use quorate_net::{ByteStream, Incoming, Reader, Writer};
+use quorate_node::{BackupError, NewCluster, restore_backup};
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf, copy, duplex, sink};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
@@ -45,7 +47,7 @@ const AWAITING_BACKUP: &str = "this node waits for a backup to restore; send the
 /// its node, for example when it is run with `--restore`:
 ///
 /// ```no_run
-/// # use consensus_api::{Engine, LogStorage, StateMachine, StorageError};
+/// # use quorate_consensus_api::{Engine, LogStorage, StateMachine, StorageError};
 /// # use quorate_client::{ClientAccess, RestoreListener};
 /// # async fn restore<E: Engine, S: StateMachine + Default, L: LogStorage>(
 /// #     access: ClientAccess,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::Error;
 use futures::future::{AbortHandle, AbortRegistration, Abortable};
+use quorate_consensus_api::Error;
 use tokio::task::{JoinError, JoinSet};
 
 /// The requests of a connection that are being served. Dropping this value aborts them.

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::health::Findings;
-use consensus_api::{Error, Membership, Queryable, SessionOp};
-use credentials::internal::{LoadShedder, ResponseBudget, ResponsePermit};
 use futures::future::BoxFuture;
-use node::internal::{AnyNode, NodeInternals};
-use node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{Error, Membership, Queryable, SessionOp};
+use quorate_net::internal::{LoadShedder, ResponseBudget, ResponsePermit};
+use quorate_node::internal::{AnyNode, NodeInternals};
+use quorate_node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
 use tokio::sync::watch;
 
 use crate::protocol::admin_call::AdminCall;

@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use consensus_api::TransportError;
-use consensus_api::health::Findings;
-use credentials::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
+use quorate_consensus_api::TransportError;
+use quorate_consensus_api::health::Findings;
+use quorate_net::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::UnixTime;
@@ -159,7 +159,7 @@ impl ListenerTls {
 
     /// Adds the certificate and the CA certificates to a health check. A
     /// [`ClientListener`](crate::ClientListener) does that itself. For a custom listener, call this
-    /// from [`Node::add_health_check`](node::Node::add_health_check).
+    /// from [`Node::add_health_check`](quorate_node::Node::add_health_check).
     pub fn check_health(&self, findings: &mut Findings) {
         self.files.loaded(|loaded| loaded.audit.report(findings));
     }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use credentials::Incoming;
-use credentials::internal::PortTask;
+use quorate_net::Incoming;
+use quorate_net::internal::PortTask;
 use tokio::time::timeout;
 
 use crate::server::accept::{accept, runtime};

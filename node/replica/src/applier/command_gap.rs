@@ -4,7 +4,7 @@
 //! A *change stream* passes the applied commands to a consumer, in log order.
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::{ChangePosition, Index};
+use quorate_consensus_api::{ChangePosition, Index};
 
 use crate::applier::AnyApplier;
 

@@ -9,8 +9,8 @@
 
 use std::sync::Weak;
 
-use consensus_api::internal::database::DigestFn;
-use consensus_api::{Entry, Failure, Index, Snapshot};
+use quorate_consensus_api::internal::database::DigestFn;
+use quorate_consensus_api::{Entry, Failure, Index, Snapshot};
 
 use crate::applier::{AnyApplier, catch_panic};
 use crate::format::reserved_sessions::has_marker;

@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::internal::{Map, Plain};
-use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId, wire};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::internal::{Map, Plain};
+use quorate_consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId, wire};
 
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::control_entry::{Announcement, Labels, LabelsEncoding, PendingTimer};
@@ -162,7 +162,7 @@ impl AnyApplier {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use consensus_api::Wire;
+    use quorate_consensus_api::Wire;
 
     use super::*;
     use crate::fixtures::hex;

@@ -25,10 +25,10 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use consensus_api::internal::database::{CHECKPOINT_MAGIC, FIRST_RECORD_KEY, Records};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::internal::{Encoding, Optional, WithLength};
-use consensus_api::{Entry, Failure, Generation, Index, LogTime, SnapshotMark, Wire};
+use quorate_consensus_api::internal::database::{CHECKPOINT_MAGIC, FIRST_RECORD_KEY, Records};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::internal::{Encoding, Optional, WithLength};
+use quorate_consensus_api::{Entry, Failure, Generation, Index, LogTime, SnapshotMark, Wire};
 
 use crate::applier::command_gap::{get_commands_end, put_commands_end};
 use crate::applier::control::ControlState;

@@ -2,14 +2,14 @@
 //! from a majority stops.
 //!
 //! At regular indexes, each replica computes a digest of its state. It proposes the index and the
-//! digest in a [`Digest`](consensus_api::EntryKind::Digest) entry. Every replica counts these
+//! digest in a [`Digest`](quorate_consensus_api::EntryKind::Digest) entry. Every replica counts these
 //! entries. Once a majority of voters has reported the same digest for an index, a replica with a
 //! different digest has diverged. The causes are a nondeterministic state machine, faulty memory,
 //! or a manual change.
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Entry, Failure, Index, Membership, NodeId};
+use quorate_consensus_api::{Entry, Failure, Index, Membership, NodeId};
 
 use crate::message::digest;
 
@@ -108,7 +108,7 @@ impl DivergenceDetector {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{EntryKind, LogTime, ProposalId};
+    use quorate_consensus_api::{EntryKind, LogTime, ProposalId};
 
     use super::*;
     use crate::fixtures::voters;

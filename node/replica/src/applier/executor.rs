@@ -9,9 +9,9 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use consensus_api::internal::Cancellation;
-use consensus_api::internal::database::Execute;
-use consensus_api::{ApplyContext, Entry, Failure, Member, Payload, StateMachine};
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::internal::database::Execute;
+use quorate_consensus_api::{ApplyContext, Entry, Failure, Member, Payload, StateMachine};
 
 use crate::applier::{catch_panic, responses};
 use crate::reply::{AnyResponse, Reply, ReplySink};

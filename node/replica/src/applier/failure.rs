@@ -3,7 +3,7 @@
 //! The *applier* owns the state machine, and applies committed entries to it. The *agreed version*
 //! is the version that all members support, as the log records it.
 
-use consensus_api::{ApplyContext, ChangePosition, Failure, Incompatibility, Index};
+use quorate_consensus_api::{ApplyContext, ChangePosition, Failure, Incompatibility, Index};
 
 use crate::applier::AnyApplier;
 use crate::cluster_version::ClusterVersion;

@@ -9,8 +9,8 @@
 use std::io;
 
 use bytes::BytesMut;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId,
     Snapshot, Wire,
 };

@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 
-use consensus_api::{LogTime, StateMachine};
+use quorate_consensus_api::{LogTime, StateMachine};
 
 use crate::applier::sessions::{Limits, Sessions};
 use crate::applier::verification::Verifier;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::{ApplyContext, Failure, LogTime};
+use quorate_consensus_api::{ApplyContext, Failure, LogTime};
 
 use crate::applier::keys::paged_queue::{PAGE_BYTES, PagedQueue};
 pub(crate) use crate::applier::keys::records::StoredKeys;

@@ -4,7 +4,7 @@
 //! this list, because it does not read the earlier entries.
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::{Index, LogTime};
+use quorate_consensus_api::{Index, LogTime};
 
 /// Maximum number of ranges. It bounds the size of a database's progress record.
 const RANGES_MAX: usize = 64;
@@ -115,7 +115,7 @@ impl LateEntries {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

@@ -9,9 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::internal::Cancellation;
-use consensus_api::internal::database::{Database, DigestFn, ExportFn, LastError, Records};
-use consensus_api::{ClusterId, Failure, Index, LogTime, Member, Payload, Snapshot, StateMachine};
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::internal::database::{Database, DigestFn, ExportFn, LastError, Records};
+use quorate_consensus_api::{
+    ClusterId, Failure, Index, LogTime, Member, Payload, Snapshot, StateMachine,
+};
 
 use crate::applier::executor::{Executor, InTransaction};
 use crate::applier::verification::Proofread;

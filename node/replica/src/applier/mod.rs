@@ -33,9 +33,9 @@ use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::Bytes;
-use consensus_api::internal::Cancellation;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation,
     Incompatibility, Index, LogTime, Membership, SessionOp, SnapshotMark, StateMachine,
 };

@@ -6,8 +6,8 @@
 use std::fmt;
 use std::io::{self, Write};
 
-use consensus_api::internal::Cancellation;
-use consensus_api::{Snapshot, SnapshotMark};
+use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::{Snapshot, SnapshotMark};
 
 use crate::applier::keys::KeyQueues;
 use crate::applier::sessions::SessionsSnapshot;

@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{ApplyContext, Payload};
+use quorate_consensus_api::{ApplyContext, Payload};
 
 thread_local! {
     /// The last encoding error that this thread logged. It suppresses repeats, because every

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::{LogTime, SessionId};
+use quorate_consensus_api::{LogTime, SessionId};
 
 pub(crate) use crate::applier::sessions::snapshot::{SessionsSnapshot, read_u64};
 use crate::applier::statistics::Removals;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use consensus_api::{ChangePosition, Index};
+use quorate_consensus_api::{ChangePosition, Index};
 
 /// Maximum number of runs. Beyond it the oldest runs are dropped, and change streams can no longer
 /// read their entries.

@@ -1,7 +1,7 @@
 //! [`Extension`]: the end of a snapshot's header. A writer stored only the parts that it knew, so
 //! any suffix of them may be missing.
 
-use consensus_api::{ChangePosition, Failure, Index, Wire};
+use quorate_consensus_api::{ChangePosition, Failure, Index, Wire};
 
 use crate::applier::command_gap::get_commands_end;
 use crate::applier::control::ControlState;

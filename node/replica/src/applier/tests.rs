@@ -6,7 +6,7 @@ mod upgrades;
 mod verification;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     Commands, NodeId, Payload, ProposalId, SerdeSnapshot, SessionId, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};

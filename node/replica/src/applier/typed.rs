@@ -7,7 +7,7 @@
 
 use std::io::Read;
 
-use consensus_api::{
+use quorate_consensus_api::{
     ClusterId, Entry, Failure, Index, LogTime, Member, Membership, SnapshotMark, StateMachine,
 };
 

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::{mem, thread};
 
-use consensus_api::{Failure, Snapshot};
+use quorate_consensus_api::{Failure, Snapshot};
 use tracing::Span;
 
 use crate::applier::catch_panic;
@@ -19,7 +19,7 @@ const CHUNKS_MAX: usize = 4;
 /// memory beside the live state.
 pub(crate) const VERIFY_BYTES_MAX: usize = 8 << 20;
 
-/// The function [`StateMachine::proofread`](consensus_api::StateMachine::proofread), which checks
+/// The function [`StateMachine::proofread`](quorate_consensus_api::StateMachine::proofread), which checks
 /// that a snapshot in the format of the given version can be restored.
 pub(crate) type Proofread = fn(u32, &mut dyn Read) -> Result<(), Failure>;
 

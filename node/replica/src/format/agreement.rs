@@ -14,7 +14,7 @@
 //! `Sessions` entry otherwise holds client commands, each prefixed with a `SessionOp`.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{ClusterId, Entry, EntryKind, Wire};
+use quorate_consensus_api::{ClusterId, Entry, EntryKind, Wire};
 
 use crate::cluster_version::ClusterVersion;
 
@@ -79,7 +79,7 @@ impl ClusterVersion {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Commands, LogTime, ProposalId, SessionOp};
+    use quorate_consensus_api::{Commands, LogTime, ProposalId, SessionOp};
 
     use super::*;
     use crate::fixtures::hex;

@@ -24,8 +24,8 @@
 //! The *origin* is the cluster ID, with the digest of the cluster's initial state.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Encoding, Optional, Rest};
-use consensus_api::{MessageError, Wire};
+use quorate_consensus_api::internal::{Encoding, Optional, Rest};
+use quorate_consensus_api::{MessageError, Wire};
 
 use crate::origin::Origin;
 use crate::origin::continuation::ClusterContinuation;
@@ -116,7 +116,7 @@ pub(crate) fn is_from_engine(state: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{ClusterId, Index};
+    use quorate_consensus_api::{ClusterId, Index};
 
     use super::*;
 

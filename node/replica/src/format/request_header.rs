@@ -10,7 +10,7 @@
 //! retry from another command with the same key.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Commands, PayloadError, RecordError, SessionOp};
+use quorate_consensus_api::{Commands, PayloadError, RecordError, SessionOp};
 use sha2::{Digest, Sha256};
 
 /// The first byte of a [`KeyHeader`].

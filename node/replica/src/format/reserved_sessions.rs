@@ -14,7 +14,7 @@
 //! equal on all nodes.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Commands, Entry, EntryKind, Index, LogTime, SessionId, SessionOp};
+use quorate_consensus_api::{Commands, Entry, EntryKind, Index, LogTime, SessionId, SessionOp};
 
 /// The reserved session of time ticks.
 const TIME_TICK_SESSION: SessionId = SessionId {
@@ -142,7 +142,7 @@ pub(crate) fn has_marker(entry: &Entry, marker: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::ProposalId;
+    use quorate_consensus_api::ProposalId;
 
     use super::*;
     use crate::fixtures::hex;

@@ -16,7 +16,7 @@
 use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{ClusterId, Failure, Index, LogTime, Wire};
+use quorate_consensus_api::{ClusterId, Failure, Index, LogTime, Wire};
 
 use crate::cluster_version::ClusterVersion;
 use crate::origin::Origin;

@@ -2,7 +2,7 @@
 //!
 //! A *session* numbers a client's commands, so that a retry is not applied again.
 
-/// The payload of a [`SessionOp::Open`](consensus_api::SessionOp::Open) that requests a session ID
+/// The payload of a [`SessionOp::Open`](quorate_consensus_api::SessionOp::Open) that requests a session ID
 /// which is unique across clusters.
 pub const UNIQUE_SESSION: &[u8] = &[1];
 

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::{Text, program_name};
-use consensus_api::{LogTime, Time, Wire, wire};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::{Text, program_name};
+use quorate_consensus_api::{LogTime, Time, Wire, wire};
 
 use crate::health::Problem;
 use crate::health::text::{approximate, truncate};
@@ -153,7 +153,7 @@ impl Archives {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

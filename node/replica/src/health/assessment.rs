@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::health::{Condition, ProblemKind, Severity};
-use consensus_api::internal::program_name;
-use consensus_api::{Index, NodeId};
+use quorate_consensus_api::health::{Condition, ProblemKind, Severity};
+use quorate_consensus_api::internal::program_name;
+use quorate_consensus_api::{Index, NodeId};
 
 use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of};
 use crate::health::text::{approximate, node_list};

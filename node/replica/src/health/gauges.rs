@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{ProblemKind, Severity};
+use quorate_consensus_api::health::{ProblemKind, Severity};
 
 use crate::health::Health;
 

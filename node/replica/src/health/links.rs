@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::NodeId;
-use consensus_api::health::{ProblemKind, Severity};
+use quorate_consensus_api::NodeId;
+use quorate_consensus_api::health::{ProblemKind, Severity};
 
 use crate::health::{Contact, Health, MemberHealth};
 

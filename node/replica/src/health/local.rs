@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{CertificateValidity, Condition, Findings, ProblemKind};
-use consensus_api::{LogTime, NodeId, Time};
+use quorate_consensus_api::health::{CertificateValidity, Condition, Findings, ProblemKind};
+use quorate_consensus_api::{LogTime, NodeId, Time};
 
 use crate::config::NodeConfig;
 use crate::health::text::{approximate, truncate};

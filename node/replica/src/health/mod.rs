@@ -26,8 +26,8 @@ mod upgrade;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::health::ProblemKind;
-use consensus_api::{ClusterId, Index, LogTime, MessageError, NodeId, Role};
+use quorate_consensus_api::health::ProblemKind;
+use quorate_consensus_api::{ClusterId, Index, LogTime, MessageError, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 pub use gauges::HealthGauge;

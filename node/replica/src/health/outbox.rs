@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::{NodeId, Time};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::{NodeId, Time};
 
 use crate::config::NodeConfig;
 use crate::health::text::{approximate, truncate};

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use consensus_api::health::{Condition, ProblemKind, Severity};
-use consensus_api::{LogTime, NodeId};
+use quorate_consensus_api::health::{Condition, ProblemKind, Severity};
+use quorate_consensus_api::{LogTime, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::health::text::sentence;

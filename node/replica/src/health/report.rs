@@ -1,7 +1,7 @@
 //! [`MemberReport`]: what a member reports about itself in a health check.
 
-use consensus_api::health::{CertificateValidity, Condition, DiskUsage, ProblemKind};
-use consensus_api::{
+use quorate_consensus_api::health::{CertificateValidity, Condition, DiskUsage, ProblemKind};
+use quorate_consensus_api::{
     ClusterId, ConnectionState, Index, LogTime, MessageError, NodeId, PeerConnection,
     PeerRefusalKind, Role,
 };

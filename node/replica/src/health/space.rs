@@ -1,7 +1,7 @@
 //! Derives the conditions of a member that is short of disk space.
 
-use consensus_api::health::{Condition, DiskUsage, ProblemKind};
-use consensus_api::internal::DirectoryUsage;
+use quorate_consensus_api::health::{Condition, DiskUsage, ProblemKind};
+use quorate_consensus_api::internal::DirectoryUsage;
 
 use crate::config::NodeConfig;
 use crate::health::text::byte_size;

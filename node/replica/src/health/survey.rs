@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::quorum::majority;
-use consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, StoreId, Time};
+use quorate_consensus_api::quorum::majority;
+use quorate_consensus_api::{Address, ConnectionState, Index, LogTime, NodeId, StoreId, Time};
 
 use crate::health::{Contact, Health, MemberHealth, MemberReport, assessment};
 use crate::status::Status;

@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{
+use proptest::prelude::*;
+use quorate_consensus_api::health::{
     CertificateValidity, Condition, DiskUsage, Findings, ProblemKind, Severity,
 };
-use consensus_api::{ClusterId, ConnectionState, Index, LogTime, NodeId, PeerProgress, Role, Time};
-use proptest::prelude::*;
+use quorate_consensus_api::{
+    ClusterId, ConnectionState, Index, LogTime, NodeId, PeerProgress, Role, Time,
+};
 
 use crate::config::NodeConfig;
 use crate::health::local::{SlowSyncs, add_findings};

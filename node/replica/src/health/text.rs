@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 /// Maximum size of a text that a part of the node supplies, in bytes.
 const TEXT_BYTES_MAX: usize = 700;

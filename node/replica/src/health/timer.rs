@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::{Index, LogTime, Time};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::{Index, LogTime, Time};
 
 use crate::config::NodeConfig;
 use crate::control_entry::PendingTimer;

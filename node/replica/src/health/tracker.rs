@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{LogTime, NodeId};
+use quorate_consensus_api::{LogTime, NodeId};
 
 use crate::health::Problem;
 use crate::health::problem::ProblemKey;

@@ -1,7 +1,7 @@
 //! The methods of stable types that only quorate's own crates call.
 
 use bytes::Bytes;
-use consensus_api::{ClusterId, Error, Incompatibility, MessageError, StartError};
+use quorate_consensus_api::{ClusterId, Error, Incompatibility, MessageError, StartError};
 
 use crate::{ClusterVersion, Health, NodeConfig, Upgrade};
 

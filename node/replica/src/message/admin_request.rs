@@ -3,9 +3,9 @@
 //! A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::internal::{Encoding, Rest, Unused, program_name};
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::internal::{Encoding, Rest, Unused, program_name};
+use quorate_consensus_api::{
     Error, Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire,
 };
 

@@ -1,8 +1,8 @@
 //! [`Attachment`]: the entries or the snapshot chunk that follow a peer message.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use consensus_api::record::run::{self, Run};
-use consensus_api::{Entry, RecordError, record};
+use quorate_consensus_api::record::run::{self, Run};
+use quorate_consensus_api::{Entry, RecordError, record};
 
 /// Size in bytes of the header before each run.
 const RUN_HEAD_BYTES: usize = 6;
@@ -123,7 +123,7 @@ fn take_run(bytes: &mut Bytes) -> Result<(Bytes, u16), RecordError> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Generation, NodeId};
+    use quorate_consensus_api::{Generation, NodeId};
 
     use super::*;
     use crate::fixtures;

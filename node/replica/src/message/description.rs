@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use consensus_api::{Frame, Index, Message};
+use quorate_consensus_api::{Frame, Index, Message};
 
 use crate::message::peer_message::PeerMessage;
 

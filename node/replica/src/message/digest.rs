@@ -1,8 +1,8 @@
-//! The encoding of a [`Digest`](consensus_api::EntryKind::Digest) entry, which reports the digest
+//! The encoding of a [`Digest`](quorate_consensus_api::EntryKind::Digest) entry, which reports the digest
 //! of a replica's state.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Index, MessageError, Wire};
+use quorate_consensus_api::{Index, MessageError, Wire};
 
 /// Returns the body of an entry that reports the digest of the state after entry `index`.
 pub(crate) fn encode(index: Index, digest: u64) -> Bytes {

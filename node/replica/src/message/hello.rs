@@ -4,8 +4,8 @@
 //! precedes a cluster's first entry.
 
 use bytes::BytesMut;
-use consensus_api::internal::{Encoding, Optional};
-use consensus_api::{MessageError, Wire};
+use quorate_consensus_api::internal::{Encoding, Optional};
+use quorate_consensus_api::{MessageError, Wire};
 
 use crate::message::attachment::Attachment;
 use crate::origin::Origin;
@@ -64,7 +64,7 @@ impl Hello {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{ClusterId, Index};
+    use quorate_consensus_api::{ClusterId, Index};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use consensus_api::wire;
+use quorate_consensus_api::wire;
 
 /// A reason why a voter would be a poor leader. Later variants are more severe, and a voter with
 /// several reasons has the most severe of them.

@@ -10,8 +10,8 @@ mod subject;
 mod verdict;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::PayloadSchema;
-use consensus_api::{
+use quorate_consensus_api::internal::PayloadSchema;
+use quorate_consensus_api::{
     Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, ReadId,
     SnapshotMark, StoreId,
 };

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Encoding, Flag, Map, Optional, Padded, Plain, Variants};
-use consensus_api::{Generation, MessageError, NodeId, Time, Wire, wire};
+use quorate_consensus_api::internal::{Encoding, Flag, Map, Optional, Padded, Plain, Variants};
+use quorate_consensus_api::{Generation, MessageError, NodeId, Time, Wire, wire};
 
 use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 

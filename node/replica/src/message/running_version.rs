@@ -2,7 +2,7 @@
 //! offers for an agreement.
 
 use bytes::BytesMut;
-use consensus_api::{Wire, wire};
+use quorate_consensus_api::{Wire, wire};
 
 use crate::cluster_version::ClusterVersion;
 use crate::message::attachment::Attachment;

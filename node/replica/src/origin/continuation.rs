@@ -3,7 +3,7 @@
 //! It is the hard state of the new log until the member stores the *origin*, which is the cluster
 //! ID with the digest of the cluster's initial state. A voter does that when the bootstrap ends.
 
-use consensus_api::{ClusterId, Index, wire};
+use quorate_consensus_api::{ClusterId, Index, wire};
 
 use crate::origin::Origin;
 use crate::origin::initial_state::InitialState;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use consensus_api::{Index, wire};
+use quorate_consensus_api::{Index, wire};
 use sha2::{Digest, Sha256};
 
 use crate::origin::truncated;
@@ -17,7 +17,7 @@ pub(crate) struct InitialState {
     /// The index of the snapshot that holds the state. Zero if the state is blank, or if the
     /// storage keeps no snapshots.
     pub(crate) index: Index,
-    /// The digest of the [canonical form](consensus_api::Snapshot::write_canonical) of the state,
+    /// The digest of the [canonical form](quorate_consensus_api::Snapshot::write_canonical) of the state,
     /// with its sessions and its log time.
     pub(crate) content: [u8; 16],
     /// The digest of the snapshot that the state was restored from, or 0. Two restores of the same

@@ -3,7 +3,7 @@
 //! A *generation* is a term or a ballot. *Log time* is the timestamp of entries, which is equal on
 //! all nodes. A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, EngineStatus, Generation, Identity, Index, LogTime, NodeId, PeerProgress, StopCause,
     Time,
 };

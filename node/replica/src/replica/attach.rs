@@ -3,7 +3,7 @@
 //! The *applier* owns the state machine, and applies committed entries to it. The *origin* is the
 //! cluster ID, with the digest of the cluster's initial state.
 
-use consensus_api::{Engine, Failure, Index, StartError, StateMachine};
+use quorate_consensus_api::{Engine, Failure, Index, StartError, StateMachine};
 
 use crate::applier::{AnyApplier, Applier};
 use crate::origin::initial_state::InitialState;

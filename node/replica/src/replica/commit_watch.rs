@@ -3,9 +3,9 @@
 //! The member still exchanges heartbeats with a quorum, so no other problem shows the standstill,
 //! and no election ends it. A *generation* is a term or a ballot.
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Engine, Generation, Index, Time};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Engine, Generation, Index, Time};
 
 use crate::health::text::approximate;
 use crate::replica::Replica;

@@ -8,7 +8,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use consensus_api::{
+use quorate_consensus_api::{
     Capabilities, EngineStatus, Generation, Identity, Lane, LogTime, Membership, Message, NodeId,
     Outgoing, ProposalId, Role, Time,
 };
@@ -234,7 +234,7 @@ pub(crate) fn move_all<T>(from: &mut Vec<T>, to: &mut Vec<T>) {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use consensus_api::Index;
+    use quorate_consensus_api::Index;
 
     use super::*;
     use crate::fixtures::identity;

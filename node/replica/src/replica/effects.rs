@@ -4,8 +4,8 @@
 //! a term or a ballot. A message *asserts* a durable state of its sender, such as a vote or an
 //! acknowledgement.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     After, Effects, Engine, Event, Index, NodeId, Outcome, Outgoing, ProposalId, Sent, SnapshotMark,
 };
 

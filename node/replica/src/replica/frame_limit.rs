@@ -4,9 +4,9 @@
 //! The options guarantee that a node can send its own entries. The members' limits differ during a
 //! rolling change, so a node may be unable to send the entries of another member.
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Engine, Entry, Error, NodeId, Time};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Engine, Entry, Error, NodeId, Time};
 
 use crate::config::{FRAME_OVERHEAD_BYTES, NodeConfig};
 use crate::message::peer_message::ForwardRefusal;

@@ -10,8 +10,8 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
 
 use crate::health::archives::{ArchiveReport, Archives};
 use crate::health::outbox::{OutboxReport, OutboxWatch};

@@ -39,8 +39,8 @@ mod unsupported_peers;
 pub(crate) mod warnings;
 
 use bytes::Bytes;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, StopCause,
     Time, WriteSeq,
 };

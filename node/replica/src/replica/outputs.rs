@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Entry, Error, Frame, Index, Lane, Membership, NodeId, SnapshotMark, StoreId, WriteSeq,
 };
 
@@ -61,7 +61,7 @@ pub enum Action {
     /// Set a peer's address in the transport. `None` removes the peer.
     SetAddress(NodeId, Option<String>),
     /// Pass another address at which to try a member to
-    /// [`Transport::suggest_address`](consensus_api::Transport::suggest_address).
+    /// [`Transport::suggest_address`](quorate_consensus_api::Transport::suggest_address).
     SuggestAddress(NodeId, String),
     /// Set the store that the transport accepts for a member. `None` if no store is known.
     SetStore(NodeId, Option<StoreId>),
@@ -84,7 +84,7 @@ pub struct OutgoingFrame {
     pub frame: Frame,
     /// The sequence number of the proposal that the frame forwards, if any.
     pub forwards: Option<u64>,
-    /// Whether to pass the frame to [`send_large`](consensus_api::Transport::send_large).
+    /// Whether to pass the frame to [`send_large`](quorate_consensus_api::Transport::send_large).
     pub uses_large_path: bool,
 }
 

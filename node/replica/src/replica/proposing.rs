@@ -4,7 +4,7 @@
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node. *Log time* is the
 //! timestamp of entries, which is equal on all nodes.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Entry, Error, Event, Generation, LogTime, NodeId, ReadId, SendError, Time,
 };
 

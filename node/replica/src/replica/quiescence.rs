@@ -7,7 +7,7 @@
 //! log.
 
 use bytes::Bytes;
-use consensus_api::{Effects, Engine, Frame, NodeId, Time};
+use quorate_consensus_api::{Effects, Engine, Frame, NodeId, Time};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;

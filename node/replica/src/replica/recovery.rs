@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Effects, Engine, Event, Generation, Identity, Index, LogSummary, Membership, NodeId, Op,
     Recovered, Setup, SnapshotMark, StartError, Time,
 };

@@ -1,6 +1,6 @@
 //! [`RetryTimer`]: the time before which a rejected request is not sent again.
 
-use consensus_api::Time;
+use quorate_consensus_api::Time;
 
 /// The end of a backoff, if one is active.
 #[derive(Clone, Copy, Default, Debug)]

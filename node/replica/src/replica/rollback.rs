@@ -21,8 +21,8 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::{
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::{
     DurableState, Engine, Index, LogTime, Message, NodeId, Role, StartError, StoreId, Time, Wire,
 };
 
@@ -399,7 +399,7 @@ fn rollback_remedy(node: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Generation;
+    use quorate_consensus_api::Generation;
 
     use super::*;
     use crate::fixtures::hex;

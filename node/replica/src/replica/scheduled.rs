@@ -11,8 +11,8 @@
 
 use std::time::Duration;
 
-use consensus_api::health::Condition;
-use consensus_api::{Engine, Role, Time};
+use quorate_consensus_api::health::Condition;
+use quorate_consensus_api::{Engine, Role, Time};
 
 use crate::control_entry::{Announcement, PendingTimer};
 use crate::health::timer::TimerWatch;

@@ -10,7 +10,7 @@
 //! on this disk again. [`hard_state`] has the formats.
 
 use bytes::Bytes;
-use consensus_api::{Batch, LogSummary, MessageError, NodeId, Op, StartError};
+use quorate_consensus_api::{Batch, LogSummary, MessageError, NodeId, Op, StartError};
 
 use crate::format::hard_state::{self, HardState};
 use crate::origin::continuation::ClusterContinuation;
@@ -128,7 +128,7 @@ pub fn outline_of_engine(summary: &LogSummary) -> Option<LogSummary> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::ClusterId;
+    use quorate_consensus_api::ClusterId;
 
     use super::*;
     use crate::origin::initial_state::InitialState;

@@ -6,7 +6,7 @@
 //! The members are *steady* while their upkeep has no work and no timer. A *quiescent* group is
 //! idle, and sends no heartbeats.
 
-use consensus_api::{Engine, Time};
+use quorate_consensus_api::{Engine, Time};
 
 use crate::replica::Replica;
 use crate::replica::quiescence::Activity;

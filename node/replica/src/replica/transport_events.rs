@@ -8,8 +8,8 @@
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node. The members are
 //! *steady* while their upkeep has no work and no timer.
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, Role, StoreId, Time,
     TransportEvent,
 };

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Engine, NodeId, StoreId, Time};
+use quorate_consensus_api::{Engine, NodeId, StoreId, Time};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;

@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use consensus_api::{NodeId, Time};
+use quorate_consensus_api::{NodeId, Time};
 
 use crate::log_field::log_field;
 

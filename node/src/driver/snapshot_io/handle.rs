@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use consensus_api::{Index, NodeId, Time};
 use futures::channel::mpsc::UnboundedSender;
+use quorate_consensus_api::{Index, NodeId, Time};
 use tokio::task::JoinHandle;
 
 use crate::driver::snapshot_io::ChunkRequest;
@@ -91,9 +91,9 @@ impl SnapshotIoHandle {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Generation, Membership, SnapshotMark, StoreId};
     use futures::channel::mpsc::unbounded;
-    use replica::{Chunk, ChunkRead, ChunkWrite};
+    use quorate_consensus_api::{Generation, Membership, SnapshotMark, StoreId};
+    use quorate_replica::{Chunk, ChunkRead, ChunkWrite};
 
     use super::*;
 

@@ -5,11 +5,11 @@
 //! hosts in a *quiescence record*. Periodic *host heartbeats* between those hosts *confirm* the
 //! record.
 
-use consensus_api::internal::lock;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, Time};
-use replica::Replica;
-use replica::internal::Activity;
+use quorate_consensus_api::internal::lock;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, Time};
+use quorate_replica::Replica;
+use quorate_replica::internal::Activity;
 
 use crate::host::bundle::HEARTBEAT_BYTES_MAX;
 use crate::host::hosted_group::HostedGroup;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use consensus_api::Prng;
+use quorate_consensus_api::Prng;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 

@@ -6,13 +6,15 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Clock, DiskSpace, Frame, Generation, Identity, Lane, LogStorage, LogSummary, LogTime,
     Membership, Message as _, NodeId, Op, Prng, Recovered, SendError, StorageError, StoreId, Time,
     Timer, Transport, TransportError, TransportEvent, WriteSeq,
 };
-use node::{MemoryLog, MemoryReader};
-use paxos::register::{Answer, Body, Change, ChangeId, Message, Registers, State, Timeouts};
+use quorate_node::{MemoryLog, MemoryReader};
+use quorate_paxos::register::{
+    Answer, Body, Change, ChangeId, Message, Registers, State, Timeouts,
+};
 use tokio::sync::{mpsc, oneshot};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -204,7 +206,7 @@ impl Timer for Mock {
 
 /// Recovers member 1 of a cluster of three. Its log has no store id, so the member votes without a
 /// bootstrap.
-fn recover_member(summary: &LogSummary, entries: &[consensus_api::Entry]) -> Registers {
+fn recover_member(summary: &LogSummary, entries: &[quorate_consensus_api::Entry]) -> Registers {
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let times = (Timeouts::default(), Time::ZERO, 7);
     Registers::recover(

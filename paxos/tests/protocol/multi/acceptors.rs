@@ -1,9 +1,9 @@
 //! Acceptor rules that are specific to Multi-Paxos: phase 1 reports, and the durability of a
 //! member's own ballots.
 
-use consensus_api::Generation;
+use quorate_consensus_api::Generation;
 use quorate_paxos::Body;
-use testkit::protocol::properties::Subject as _;
+use quorate_testkit::protocol::properties::Subject as _;
 
 use crate::multi::{
     ACCEPT, Cluster, ClusterExt, MultiPaxosSubject, PREPARE, ballot, is_prepare, is_promise,

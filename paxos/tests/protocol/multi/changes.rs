@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Effects, Engine, EntryKind, Event, Index, NodeId, Outcome, ReadRound, Refusal, Role,
 };
 use quorate_paxos::{Body, MultiPaxosConfig};

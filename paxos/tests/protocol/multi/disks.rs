@@ -1,6 +1,6 @@
 //! Promises of a member whose disk is replaced.
 
-use consensus_api::{Engine, Membership, NodeId, Role, StoreId};
+use quorate_consensus_api::{Engine, Membership, NodeId, Role, StoreId};
 
 use crate::multi::{Cluster, ClusterExt, is_prepare, is_promise, voters};
 

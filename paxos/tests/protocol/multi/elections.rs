@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Role, Setup, StartError};
+use quorate_consensus_api::{Role, Setup, StartError};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{

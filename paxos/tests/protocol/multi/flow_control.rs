@@ -1,7 +1,7 @@
 //! The size of frames, the data in flight, and retransmission.
 
-use consensus_api::record::HEADER_BYTES;
-use consensus_api::{Entry, Index};
+use quorate_consensus_api::record::HEADER_BYTES;
+use quorate_consensus_api::{Entry, Index};
 use quorate_paxos::Body;
 
 use crate::multi::{

@@ -1,7 +1,7 @@
 //! Values that replace heartbeats, in the cases that only Multi-Paxos has. The tests for all
-//! leader-based engines are in `testkit::protocol`.
+//! leader-based engines are in `quorate_testkit::protocol`.
 
-use consensus_api::{Engine, Event, NodeId};
+use quorate_consensus_api::{Engine, Event, NodeId};
 
 use crate::multi::{Cluster, idle, timing, windowed, with_learners};
 

@@ -1,6 +1,6 @@
 //! Catch-up: members learn which values are chosen.
 
-use consensus_api::{Engine, Index, Role};
+use quorate_consensus_api::{Engine, Index, Role};
 use quorate_paxos::Body;
 
 use crate::multi::{

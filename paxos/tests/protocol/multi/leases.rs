@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EntryKind, Generation, Index, Role};
+use quorate_consensus_api::{Engine, EntryKind, Generation, Index, Role};
 use quorate_paxos::Body;
-use testkit::protocol::properties::Subject as _;
+use quorate_testkit::protocol::properties::Subject as _;
 
 use crate::multi::{
     Cluster, ClusterExt, MultiPaxosSubject, Packet, ballot, is_accepted, is_promise, is_take_over,

@@ -13,8 +13,8 @@ mod heartbeats;
 mod invalid_messages;
 /// The tests that all leader-based engines share.
 mod leader_properties {
-    testkit::leader_tests!(crate::multi::MultiPaxosSubject);
-    testkit::leader_tests! { crate::multi::MultiPaxosSubject:
+    quorate_testkit::leader_tests!(crate::multi::MultiPaxosSubject);
+    quorate_testkit::leader_tests! { crate::multi::MultiPaxosSubject:
         heartbeats {
             heartbeat_is_due_one_interval_after_acknowledged_entry,
             busy_leader_sends_one_heartbeat_per_election_timeout,
@@ -44,18 +44,18 @@ mod status;
 mod stores;
 mod transfers;
 
-use consensus_api::{Entry, Event, Generation, Index, NodeId, ReadRound, StoreId};
+use quorate_consensus_api::{Entry, Event, Generation, Index, NodeId, ReadRound, StoreId};
 use quorate_paxos::{
     Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, QuorumConfig, Quorums,
 };
-use testkit::protocol::properties::{Kind, Subject};
+use quorate_testkit::protocol::properties::{Kind, Subject};
 
-pub(crate) use testkit::protocol::{timing, value, voters};
+pub(crate) use quorate_testkit::protocol::{timing, value, voters};
 
 pub(crate) use crate::logs::{ballot, log_of};
 
-pub(crate) type Cluster = testkit::protocol::Cluster<MultiPaxos>;
-pub(crate) type Packet = testkit::protocol::Packet<Message>;
+pub(crate) type Cluster = quorate_testkit::protocol::Cluster<MultiPaxos>;
+pub(crate) type Packet = quorate_testkit::protocol::Packet<Message>;
 
 /// Adapts Multi-Paxos to the tests that all leader-based engines share.
 pub(crate) struct MultiPaxosSubject;

@@ -1,6 +1,6 @@
 //! What the node tells the engine about connections, processes and state machines.
 
-use consensus_api::{Engine, Event, Index, NodeId, Role};
+use quorate_consensus_api::{Engine, Event, Index, NodeId, Role};
 
 use crate::multi::{Cluster, ClusterExt, idle, is_heartbeat, timing, windowed, with_learners};
 

@@ -1,7 +1,7 @@
 //! Ranges of no-ops: one message fills a hole, or a window, however many slots it has.
 
 use bytes::BytesMut;
-use consensus_api::{Entry, EntryKind, FlowLimits, Index, Message as _, ReadRound, Role};
+use quorate_consensus_api::{Entry, EntryKind, FlowLimits, Index, Message as _, ReadRound, Role};
 use quorate_paxos::{Body, NOOPS_MAX};
 
 use crate::multi::{
@@ -147,7 +147,7 @@ fn values_between_holes_are_kept() {
     assert_eq!(cluster.commit(1), 201);
     cluster.step(
         1,
-        consensus_api::Event::Unreachable(consensus_api::NodeId(3)),
+        quorate_consensus_api::Event::Unreachable(quorate_consensus_api::NodeId(3)),
     );
     cluster.pass(timing().heartbeat);
     let proposed = proposed_to_3(&mut cluster);

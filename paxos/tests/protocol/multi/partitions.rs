@@ -2,7 +2,7 @@
 //! section 2), with three and five members. The tests that all leader-based engines share cover the
 //! other two scenarios.
 
-use testkit::protocol::{Links, one_timeout, two_timeouts};
+use quorate_testkit::protocol::{Links, one_timeout, two_timeouts};
 
 use super::Cluster;
 

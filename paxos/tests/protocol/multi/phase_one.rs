@@ -1,7 +1,7 @@
 //! Phase 1: a new leader recovers the proposals of earlier leaders.
 
 use bytes::Bytes;
-use consensus_api::{Engine, Entry, EntryKind, FlowLimits, Generation, Index, Role};
+use quorate_consensus_api::{Engine, Entry, EntryKind, FlowLimits, Generation, Index, Role};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{

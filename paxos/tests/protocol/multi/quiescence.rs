@@ -1,6 +1,6 @@
 //! Quiescence: while a group is idle, host heartbeats replace the group's own heartbeats.
 
-use consensus_api::{Engine, Index, NodeId, Role};
+use quorate_consensus_api::{Engine, Index, NodeId, Role};
 use quorate_paxos::Body;
 
 use crate::multi::{

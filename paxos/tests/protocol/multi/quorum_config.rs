@@ -2,7 +2,7 @@
 //! and the quorum sizes, which must intersect. A member with different settings cannot vote, and
 //! reports the reason.
 
-use consensus_api::{Engine, Generation, Index, LogSummary, Setup};
+use quorate_consensus_api::{Engine, Generation, Index, LogSummary, Setup};
 use quorate_paxos::{Body, MultiPaxos, MultiPaxosConfig};
 
 use crate::multi::{Cluster, ClusterExt, ballot, leader_info, sizes, timing, voters};

@@ -1,6 +1,6 @@
 //! The transfer of phase 1 reports, which list the values that a voter has accepted.
 
-use consensus_api::{Effects, Engine, Entry, Event, Index, NodeId};
+use quorate_consensus_api::{Effects, Engine, Entry, Event, Index, NodeId};
 use quorate_paxos::{Body, Message};
 
 use crate::multi::{

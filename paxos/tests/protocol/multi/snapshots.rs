@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Index, Role};
+use quorate_consensus_api::{Engine, Index, Role};
 use quorate_paxos::Body;
 
 use crate::multi::{

@@ -1,6 +1,6 @@
 //! What the engine and its messages tell the node.
 
-use consensus_api::{DurableState, Engine, Event, Index, Lane, Message as _, NodeId, Time};
+use quorate_consensus_api::{DurableState, Engine, Event, Index, Lane, Message as _, NodeId, Time};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{

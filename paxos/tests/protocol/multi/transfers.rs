@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Outcome, Refusal, Role};
+use quorate_consensus_api::{Outcome, Refusal, Role};
 use quorate_paxos::Body;
 
 use crate::multi::{

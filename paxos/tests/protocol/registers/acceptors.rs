@@ -1,6 +1,6 @@
 //! The acceptor of node 1: which responses it sends, and what its journal holds.
 
-use consensus_api::{Index, NodeId, StoreId};
+use quorate_consensus_api::{Index, NodeId, StoreId};
 use quorate_paxos::register::{Body, Message, State};
 
 use super::cluster::{Cluster, Packet};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{NodeId, StoreId};
+use quorate_consensus_api::{NodeId, StoreId};
 use quorate_paxos::register::{Accepted, Body, Cell, Change, State, Timeouts};
 
 use super::cluster::Cluster;

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Batch, Generation, LogSummary, Message as _, NodeId, Op, StoreId, WriteSeq};
+use quorate_consensus_api::{
+    Batch, Generation, LogSummary, Message as _, NodeId, Op, StoreId, WriteSeq,
+};
 use quorate_paxos::register::{
     self, Answer, Body, Change, ChangeId, Message, RequestId, RequestOutcome, Timeouts,
 };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Generation, Message as _, NodeId, StoreId, Time};
+use quorate_consensus_api::{Generation, Message as _, NodeId, StoreId, Time};
 use quorate_paxos::register::{Body, Change, Message, RequestOutcome, State};
 
 use super::cluster::{Cluster, Packet};

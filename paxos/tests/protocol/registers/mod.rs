@@ -13,7 +13,7 @@ mod retries;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{Generation, NodeId, StoreId};
+use quorate_consensus_api::{Generation, NodeId, StoreId};
 use quorate_paxos::register::{Answer, Body, Change, Message, RequestOutcome, State};
 
 use self::cluster::{Cluster, Operation, Packet};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::Time;
+use quorate_consensus_api::Time;
 use quorate_paxos::register::{Body, Change, State, Timeouts};
 
 use super::cluster::Cluster;

@@ -1,7 +1,7 @@
 //! Changes that a client requests again under the same id, and the record of recent changes.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use consensus_api::{Membership, Wire as _};
+use quorate_consensus_api::{Membership, Wire as _};
 use quorate_paxos::register::{Change, RECENT_CHANGES_MAX, RequestOutcome, State};
 
 use super::cluster::Cluster;
@@ -54,7 +54,7 @@ fn retry_of_change_that_provably_had_no_effect_is_executed() {
 fn state_with_impossibly_many_recent_changes_does_not_decode() {
     let decodes = |count: usize| {
         let mut bytes = BytesMut::new();
-        consensus_api::Wire::put(&(0_u64, None::<Bytes>), &mut bytes);
+        quorate_consensus_api::Wire::put(&(0_u64, None::<Bytes>), &mut bytes);
         bytes.put_u16_le(count as u16);
         bytes.put_bytes(0, count * 32); // an id, a version and a node each
         State::take_all(bytes.freeze()).is_ok()

@@ -1,6 +1,6 @@
 //! Acceptor rules that are specific to leaderless Paxos.
 
-use consensus_api::{Generation, Index};
+use quorate_consensus_api::{Generation, Index};
 use quorate_paxos::single::Body;
 
 use super::{ACCEPT, Cluster, ClusterExt, PREPARE, ballot, is_promise};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Event, Membership, NodeId, Outcome, Refusal, Role, StoreId};
+use quorate_consensus_api::{Engine, Event, Membership, NodeId, Outcome, Refusal, Role, StoreId};
 use quorate_paxos::PaxosConfig;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Recovery from the disk, and the detection of a disk that was rolled back.
 
-use consensus_api::{DurableState, Engine, Index, Message as _};
+use quorate_consensus_api::{DurableState, Engine, Index, Message as _};
 
 use super::{Cluster, ClusterExt, ballot, is_accepted, is_prepare, is_promise};
 

@@ -1,6 +1,6 @@
 //! Catch-up: members learn which values are chosen.
 
-use consensus_api::{Engine, Generation, Index};
+use quorate_consensus_api::{Engine, Generation, Index};
 use quorate_paxos::single::{Body, Won};
 
 use super::{

@@ -1,6 +1,6 @@
 //! The stores and addresses in a membership, and the conditions for each step of a change.
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Event, Index, Membership, MembershipChange, NodeId, Outcome, Role, StoreId,
 };
 use quorate_paxos::PaxosConfig;

@@ -17,16 +17,16 @@ mod reads;
 mod retries;
 mod transit;
 
-use consensus_api::{Engine, Entry, Generation, Index, ProposalId};
+use quorate_consensus_api::{Engine, Entry, Generation, Index, ProposalId};
 use quorate_paxos::single::{Body, Message, Won};
 use quorate_paxos::{Paxos, Quorums};
 
-pub(crate) use testkit::protocol::{timing, value, voters};
+pub(crate) use quorate_testkit::protocol::{timing, value, voters};
 
 pub(crate) use crate::logs::{ballot, log_of};
 
-pub(crate) type Cluster = testkit::protocol::Cluster<Paxos>;
-pub(crate) type Packet = testkit::protocol::Packet<Message>;
+pub(crate) type Cluster = quorate_testkit::protocol::Cluster<Paxos>;
+pub(crate) type Packet = quorate_testkit::protocol::Packet<Message>;
 
 pub(crate) const ACCEPT: Body = Body::Accept {
     won: Won {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use testkit::protocol::Links;
+use quorate_testkit::protocol::Links;
 
 use super::{Cluster, ClusterExt, timing};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::{Engine, Generation, Index, Outcome, ProposalId, Refusal};
+use quorate_consensus_api::{Engine, Generation, Index, Outcome, ProposalId, Refusal};
 use quorate_paxos::single::{Body, Won};
 
 use super::{

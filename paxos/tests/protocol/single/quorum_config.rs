@@ -1,7 +1,7 @@
 //! Quorum sizes, which must be equal on all members. In leaderless Paxos every message carries
 //! them, and a member with different sizes is treated as unreachable.
 
-use consensus_api::{Engine, Generation, Index, Setup};
+use quorate_consensus_api::{Engine, Generation, Index, Setup};
 use quorate_paxos::Quorums;
 use quorate_paxos::single::{Body, Message, PaxosConfig, PollRound, Won};
 

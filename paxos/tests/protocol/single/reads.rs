@@ -1,6 +1,6 @@
 //! Linearizable reads, without a leader and without writing.
 
-use consensus_api::{Engine, Refusal};
+use quorate_consensus_api::{Engine, Refusal};
 
 use super::{Cluster, ClusterExt, is_poll, is_polled, partially_accepted, timing};
 

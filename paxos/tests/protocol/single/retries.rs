@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Event, Index, NodeId};
+use quorate_consensus_api::{Engine, Event, Index, NodeId};
 use quorate_paxos::single::Body;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Large values, which are in transit for longer than a backoff.
 
-use consensus_api::{Engine, Index, Lane, Message as _};
+use quorate_consensus_api::{Engine, Index, Lane, Message as _};
 
 use super::{Cluster, ClusterExt, is_accept, is_prepare, is_promise, partially_accepted, timing};
 

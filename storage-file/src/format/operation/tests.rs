@@ -1,8 +1,8 @@
 //! Tests the encoding of operations, above all of runs of entries that share one operation.
 
 use bytes::Bytes;
-use consensus_api::record::{self, run};
-use consensus_api::{
+use quorate_consensus_api::record::{self, run};
+use quorate_consensus_api::{
     Entry, EntryKind, Generation, Incarnation, Index, LogTime, Membership, NodeId, Op, ProposalId,
 };
 

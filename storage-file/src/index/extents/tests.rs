@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::Index;
+use quorate_consensus_api::Index;
 
 use super::{Extents, Span};
 use crate::format::segment::{Segment, SegmentHeader};

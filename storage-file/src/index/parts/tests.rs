@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     Commands, Entry, EntryKind, Generation, Index, LogSummary, LogTime, Membership, NodeId, Op,
     Prng, ProposalId,
 };

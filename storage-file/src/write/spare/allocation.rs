@@ -4,8 +4,8 @@
 use std::io;
 use std::sync::Arc;
 
-use consensus_api::StorageError;
-use consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::StorageError;
+use quorate_consensus_api::internal::mutation::mutated;
 
 use crate::disk::{File, Folder};
 use crate::format::segment::{self, UNFINISHED};

@@ -13,8 +13,8 @@ mod allocation;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::StorageError;
-use consensus_api::internal::lock;
+use quorate_consensus_api::StorageError;
+use quorate_consensus_api::internal::lock;
 
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::io_thread::IoThread;

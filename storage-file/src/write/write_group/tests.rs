@@ -2,7 +2,7 @@
 //! final position.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, Commands, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Op,
     ProposalId, SnapshotMark, WriteSeq,
 };

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use consensus_api::StorageError;
+use quorate_consensus_api::StorageError;
 
 use super::{EMPTY_BATCH_BYTES, Writer};
 use crate::format::batch::PAGE_BYTES;

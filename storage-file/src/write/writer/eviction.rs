@@ -4,7 +4,7 @@
 //! is the preallocated file of the next segment. An entry is *live* until it is truncated,
 //! overwritten or compacted.
 
-use consensus_api::StorageError;
+use quorate_consensus_api::StorageError;
 
 use super::Writer;
 

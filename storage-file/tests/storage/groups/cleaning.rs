@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use consensus_api::{DiskSpace, GroupId, LogStorage};
+use quorate_consensus_api::{DiskSpace, GroupId, LogStorage};
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, GroupId, GroupStorage, Identity, LogStorage, Recovered, SnapshotStorage, StorageError,
     WriteSeq,
 };
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLogConfig, FileReader, GroupLog, SharedFileLog};
-use testkit::conformance;
+use quorate_testkit::conformance;
 
 use super::host::small_config;
 use crate::harness::*;

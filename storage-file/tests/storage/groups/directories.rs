@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{LogSummary, StorageError};
+use quorate_consensus_api::{LogSummary, StorageError};
 use quorate_storage_file::RecoveryMode;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

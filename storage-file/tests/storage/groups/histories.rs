@@ -7,12 +7,12 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 
-use consensus_api::{Batch, GroupId, GroupStorage, LogRemoval, StorageError, StoreId};
 use futures::FutureExt;
+use quorate_consensus_api::{Batch, GroupId, GroupStorage, LogRemoval, StorageError, StoreId};
 use quorate_storage_file::disk::{Folder, Volume};
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
-use testkit::conformance::Model;
+use quorate_testkit::conformance::Model;
 
 use super::host::{Host, small_config, snapshot_directories};
 use crate::harness::*;

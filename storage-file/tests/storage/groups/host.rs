@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use consensus_api::{
+use futures::FutureExt;
+use quorate_consensus_api::{
     Batch, Entry, Generation, GroupId, GroupStorage, Index, LogReader, LogStorage, Membership,
     NodeId, Recovered, RecoveredGroups, SnapshotMark, StorageError, WriteSeq,
 };
-use futures::FutureExt;
 use quorate_storage_file::disk::{Folder, RealFolder};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLogConfig, GroupLog, SharedFileLog};

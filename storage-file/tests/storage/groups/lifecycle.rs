@@ -1,7 +1,7 @@
 //! Tests creating, removing and recreating a group's log.
 
-use consensus_api::{GroupId, GroupStorage, LogStorage, LogSummary, StorageError};
 use futures::FutureExt;
+use quorate_consensus_api::{GroupId, GroupStorage, LogStorage, LogSummary, StorageError};
 use quorate_storage_file::SharedFileLog;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

@@ -4,8 +4,8 @@ use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::task::Poll;
 
-use consensus_api::{Batch, DiskSpace, GroupStorage, LogStorage, StorageError, WriteSeq};
 use futures::FutureExt;
+use quorate_consensus_api::{Batch, DiskSpace, GroupStorage, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
@@ -172,7 +172,7 @@ fn ten_thousand_groups_share_a_few_files() {
         [
             hard_state(group.into()),
             compact(1, 1),
-            consensus_api::Op::Watermark(consensus_api::Index(2)),
+            quorate_consensus_api::Op::Watermark(quorate_consensus_api::Index(2)),
         ]
         .into_iter()
         .for_each(|op| batch.push(op));

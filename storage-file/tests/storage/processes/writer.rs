@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::task::Poll;
 
-use consensus_api::{Entry, Index, LogStorage, WriteSeq};
+use quorate_consensus_api::{Entry, Index, LogStorage, WriteSeq};
 use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};

@@ -10,8 +10,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use consensus_api::Error;
-use consensus_api::internal::lock;
+use quorate_consensus_api::Error;
+use quorate_consensus_api::internal::lock;
 use tokio::time::Instant;
 
 use super::OVERHEAD_BYTES;

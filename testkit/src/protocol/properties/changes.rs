@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Index, Membership, NodeId, Outcome, Refusal, StoreId};
+use quorate_consensus_api::{Engine, Index, Membership, NodeId, Outcome, Refusal, StoreId};
 
 use super::{Members, Subject};
 use crate::protocol::{timing, voters};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Role};
+use quorate_consensus_api::{Engine, Role};
 
 use super::{Kind, Members, Subject, is};
 use crate::protocol::{Cluster, timing, voters};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId, Refusal, Role};
+use quorate_consensus_api::{Engine, NodeId, Refusal, Role};
 
 use super::{Members, Subject};
 use crate::protocol::{Cluster, timing, voters};

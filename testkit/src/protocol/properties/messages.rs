@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Message, MessageError, PROTOCOL_VERSION};
+use quorate_consensus_api::{Message, MessageError, PROTOCOL_VERSION};
 
 /// Returns the encoding of a message.
 pub fn encode(message: &impl Message) -> Bytes {

@@ -12,7 +12,7 @@ pub mod reads;
 pub mod schedules;
 pub mod transfers;
 
-use consensus_api::Engine;
+use quorate_consensus_api::Engine;
 
 use super::{Cluster, Packet};
 

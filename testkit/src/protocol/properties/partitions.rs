@@ -2,7 +2,7 @@
 //! scenarios in Ng, Haridi, Carbone 2023 ("Omni-Paxos", section 2). The third scenario depends on
 //! the engine. A table in each engine crate's documentation lists the assertions.
 
-use consensus_api::{Engine, Role};
+use quorate_consensus_api::{Engine, Role};
 
 use super::{Members, Subject};
 use crate::protocol::{Links, one_timeout, timing, two_timeouts};

@@ -1,6 +1,6 @@
 //! Shared tests of linearizable reads.
 
-use consensus_api::{Refusal, Role};
+use quorate_consensus_api::{Refusal, Role};
 
 use super::{Kind, Members, Subject, is};
 use crate::protocol::timing;

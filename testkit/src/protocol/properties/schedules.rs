@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, EntryKind, FlowLimits, Generation, Index, Membership, NodeId, Outcome, ProposalId,
 };
 

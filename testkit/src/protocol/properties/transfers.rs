@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId, Outcome, Refusal, Role};
+use quorate_consensus_api::{Engine, NodeId, Outcome, Refusal, Role};
 
 use super::{Kind, Members, Subject, is};
 use crate::protocol::timing;

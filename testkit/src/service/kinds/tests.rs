@@ -1,6 +1,6 @@
 //! Tests of the kinds of each shape of value.
 
-use consensus_api::Raw;
+use quorate_consensus_api::Raw;
 use serde::{Deserialize, Serialize};
 
 use super::declared::variants;

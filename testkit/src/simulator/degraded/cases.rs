@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use node::NodeConfig;
+use quorate_node::NodeConfig;
 
 use crate::Random;
 use crate::simulator::{Faults, NetworkFaults, Plan};

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::health::{Findings, ProblemKind};
-use consensus_api::{DiskSpace, Engine, Index, Role, Time};
-use node::Status;
-use node::low_level::ApplyWork;
+use quorate_consensus_api::health::{Findings, ProblemKind};
+use quorate_consensus_api::{DiskSpace, Engine, Index, Role, Time};
+use quorate_node::Status;
+use quorate_node::low_level::ApplyWork;
 
 use super::Episode;
 use crate::checkers::require;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{DiskSpace, Engine, Generation, Role, Time};
+use quorate_consensus_api::{DiskSpace, Engine, Generation, Role, Time};
 
 use super::Episode;
 use super::cases::{Degradation, Scope};

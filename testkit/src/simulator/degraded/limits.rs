@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, NodeId, SendError};
-use node::low_level::{ApplyWork, OutgoingFrame};
+use quorate_consensus_api::{Engine, NodeId, SendError};
+use quorate_node::low_level::{ApplyWork, OutgoingFrame};
 
 use super::cases::{Degradation, Scope};
 use super::{Episode, LENGTH};

@@ -20,8 +20,8 @@ mod requests;
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Time};
-use node::AdminRequest;
+use quorate_consensus_api::{Engine, Time};
+use quorate_node::AdminRequest;
 
 pub use self::cases::DEGRADED_CASES;
 use self::cases::{Case, Degradation, Scope};

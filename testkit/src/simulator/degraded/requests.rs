@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, Time};
+use quorate_consensus_api::{Engine, Time};
 
 use super::cases::{Case, Degradation};
 use super::{Episode, Stage};

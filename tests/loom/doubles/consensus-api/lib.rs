@@ -1,14 +1,14 @@
 //! `consensus-api`, with its module `poison` compiled against the double of `std`. All other items
 //! are those of the real crate.
 
-pub use consensus_api::*;
+pub use quorate_consensus_api::*;
 
 #[path = "../../../../consensus-api/src/poison.rs"]
 mod poison;
 
 pub mod internal {
     #[allow(unused_imports)]
-    pub use consensus_api::internal::*;
+    pub use quorate_consensus_api::internal::*;
 
     pub use crate::poison::{ignore_poison, lock};
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::thread;
 
-use consensus_api::SessionId;
+use quorate_consensus_api::SessionId;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use super::Exclusive;

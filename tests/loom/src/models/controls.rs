@@ -64,5 +64,5 @@ fn control_lost_notification_with_timeout_deadlocks() {
 }
 
 fn control_caught_panic_fails_model() {
-    _ = replica::internal::caught(|| panic!("caught"));
+    _ = quorate_replica::internal::caught(|| panic!("caught"));
 }

@@ -9,15 +9,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use consensus_api::{
+use quorate_consensus_api::{
     Batch, ClusterName, Commands, EngineName, Entry, EntryKind, GroupId, GroupStorage, Identity,
     Incarnation, Index, LogStorage, LogTime, NodeId, Op, ProposalId, StorageError, StoreId,
     WriteSeq,
 };
 use futures::channel::oneshot;
 use futures::future::FutureExt;
-use storage_file::internal::simulated::{Faults, SimulatedDisk};
-use storage_file::{FileLog, FileLogConfig, GroupLog, SharedFileLog};
+use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
+use quorate_storage_file::{FileLog, FileLogConfig, GroupLog, SharedFileLog};
 
 use super::wait_until_idle;
 use crate::stop::Stop;

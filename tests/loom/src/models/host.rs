@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::task::{Context, Poll};
 use std::thread;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Clock, Frame, GroupId, Identity, Lane, LogTime, NodeId, Prng, SendError, StopCause, Time,
     Timer, Transport, TransportError, TransportEvent,
 };
-use replica::NodeConfig;
+use quorate_replica::NodeConfig;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::task::Poll;
 use std::thread::{self, JoinHandle};
 
-use consensus_api::GroupId;
+use quorate_consensus_api::GroupId;
 
 use super::wait_until_idle;
 use crate::host::scheduler::Scheduler;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::thread;
 
-use consensus_api::{Frame, Lane, NodeId, TransportEvent};
+use quorate_consensus_api::{Frame, Lane, NodeId, TransportEvent};
 
 use crate::config::TcpConfig;
 use crate::hello::Purpose;

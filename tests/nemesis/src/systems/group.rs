@@ -2,7 +2,7 @@
 //! it.
 
 use anyhow::{Result, bail, ensure};
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::{
     CHANGE_TIMEOUT, Change, LEADER_TIMEOUT, Operator, oldest_and_successor, random_member,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
-use testkit::Random;
+use quorate_testkit::Random;
 
 use crate::cluster::Cluster;
 use crate::options::{Options, SystemName};

@@ -8,11 +8,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use consensus_api::internal::lock;
 use quorate::NodeId;
 use quorate::client::Secret;
+use quorate_consensus_api::internal::lock;
 use quorate_partitions::{GroupReport, Map, Partition, PartitionsAdmin, RemotePartitions, Report};
-use testkit::Random;
+use quorate_testkit::Random;
 use tokio::runtime::Runtime;
 
 use super::{CHANGE_TIMEOUT, Change, Operator, oldest_and_successor, random_member, runtime};

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use anyhow::{Context, Result, ensure};
-use tests::process::Dialog;
+use quorate_tests::process::Dialog;
 
 use super::{Client, Successes, Workload};
 use crate::cluster::{CLIENT_PORT, Cluster, SECRET_FILE, TIMEOUT, address_list};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow};
-use consensus_api::internal::lock;
-use testkit::Random;
+use quorate_consensus_api::internal::lock;
+use quorate_testkit::Random;
 
 use super::store::{Action, Failure, Step, Store, is_read_only};
 use super::{Client, Successes, key_name};

@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use testkit::Random;
+use quorate_testkit::Random;
 
 use crate::cluster::Cluster;
 

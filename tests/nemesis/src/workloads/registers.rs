@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
-use testkit::linearizability::{self, Call};
+use quorate_testkit::linearizability::{self, Call};
 
 use super::history::{ACTIVE_KEYS, History, Operation, in_time_order, summary};
 use super::store::{Action, Step};

@@ -14,11 +14,11 @@ use quorate::machine::Index;
 use quorate::offline::{NewMember, Until, restore_until};
 use quorate::runtime::EngineChoice;
 use quorate::{MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft};
-use tests::ClusterSetup;
-use tests::proxy::{Fault, Wire};
-use tests::small_disk::SmallDisk;
-use tests::sum::{Sum, read_sum};
-use tests::wait::eventually;
+use quorate_tests::ClusterSetup;
+use quorate_tests::proxy::{Fault, Wire};
+use quorate_tests::small_disk::SmallDisk;
+use quorate_tests::sum::{Sum, read_sum};
+use quorate_tests::wait::eventually;
 use tokio::net::TcpListener;
 
 use super::{Running, admin, assert_restores, checked, listen, write};
@@ -27,9 +27,9 @@ use crate::quorate;
 
 macro_rules! on_engines {
     ($($test:ident),+) => {
-        tests::each!(raft, super::Raft, async $($test),+);
-        tests::each!(multi_paxos, super::MultiPaxos, async $($test),+);
-        tests::each!(paxos, super::Paxos, async $($test),+);
+        quorate_tests::each!(raft, super::Raft, async $($test),+);
+        quorate_tests::each!(multi_paxos, super::MultiPaxos, async $($test),+);
+        quorate_tests::each!(paxos, super::Paxos, async $($test),+);
     };
 }
 

@@ -8,12 +8,12 @@ use quorate::Raft;
 use quorate::archive::Archive;
 use quorate::machine::Index;
 use quorate::offline::History;
+use quorate_tests::ClusterSetup;
+use quorate_tests::process::Process;
+use quorate_tests::sum::{Sum, read_sum};
+use quorate_tests::wait::eventually;
 use serde_json::{Value, from_str};
 use tempfile::NamedTempFile;
-use tests::ClusterSetup;
-use tests::process::Process;
-use tests::sum::{Sum, read_sum};
-use tests::wait::eventually;
 
 use super::{Running, files, listen, write};
 use crate::json::{json_error, json_output};

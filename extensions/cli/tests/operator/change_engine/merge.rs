@@ -1,14 +1,14 @@
 //! Logs that end differently, as a crash of all members can leave them.
 
 use bytes::BytesMut;
-use consensus_api::{
+use quorate::FileLog;
+use quorate_consensus_api::{
     ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation, Index,
     LogStorage, LogTime, Membership, NodeId, Op, ProposalId, StoreId, WriteSeq,
 };
-use quorate::FileLog;
-use tests::sum::read_sum;
-use tests::wait::eventually;
-use tests::{copy_directory, stop};
+use quorate_tests::sum::read_sum;
+use quorate_tests::wait::eventually;
+use quorate_tests::{copy_directory, stop};
 
 use super::{ENGINES, Machines};
 

@@ -12,11 +12,11 @@ use quorate::engine::AutoEngine;
 use quorate::{
     FileLog, MultiPaxos, Node, NodeId, Paxos, Raft, ReadLevel, StartError, StateMachine,
 };
-use tests::jobs::{Command, DiskJobs, Jobs};
-use tests::nodes::wait_for_warning;
-use tests::sum::{Sum, count_to, read_sum};
-use tests::wait::eventually;
-use tests::{ClusterSetup, copy_directory, stop};
+use quorate_tests::jobs::{Command, DiskJobs, Jobs};
+use quorate_tests::nodes::wait_for_warning;
+use quorate_tests::sum::{Sum, count_to, read_sum};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, copy_directory, stop};
 
 use crate::quorate;
 

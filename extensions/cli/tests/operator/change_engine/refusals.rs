@@ -3,9 +3,9 @@
 use std::fs;
 
 use quorate::NodeConfig;
-use tests::sum::{Sum, count_to, read_sum};
-use tests::wait::eventually;
-use tests::{ClusterSetup, copy_directory, stop};
+use quorate_tests::sum::{Sum, count_to, read_sum};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, copy_directory, stop};
 
 use super::{ENGINES, Machines};
 

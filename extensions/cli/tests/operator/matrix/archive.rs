@@ -3,9 +3,9 @@
 use quorate::Raft;
 use quorate::disk::OnDisk;
 use quorate::machine::Index;
-use tests::ClusterSetup;
-use tests::jobs::Command;
-use tests::wait::eventually;
+use quorate_tests::ClusterSetup;
+use quorate_tests::jobs::Command;
+use quorate_tests::wait::eventually;
 
 use super::service::{Database, Operation, State};
 use crate::archive::{Running, after, listen, restored};

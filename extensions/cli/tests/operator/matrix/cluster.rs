@@ -14,8 +14,8 @@ use quorate::{
     ClientListener, FileLog, Host, MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft, StartError,
 };
 use quorate_partitions::{Map, Partitions};
-use tests::wait::eventually;
-use tests::{ClusterSetup, short_segments};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, short_segments};
 
 use super::service::State;
 use super::workload::read;

@@ -120,7 +120,7 @@ async fn check<S: State>(engine: EngineKind) {
 }
 
 fn engine() -> EngineKind {
-    engine_named(&tests::engines::requested()).expect("QUORATE_ENGINE names an engine")
+    engine_named(&quorate_tests::engines::requested()).expect("QUORATE_ENGINE names an engine")
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,9 +10,9 @@ use quorate::engine::Engine;
 use quorate::offline::{self, DatabaseCopy, NewMember, Survivor};
 use quorate::{MultiPaxos, NodeId, Raft};
 use quorate_partitions::Map;
-use tests::copy_directory;
-use tests::files::flip_in_segment;
-use tests::wait::eventually;
+use quorate_tests::copy_directory;
+use quorate_tests::files::flip_in_segment;
+use quorate_tests::wait::eventually;
 
 use super::cluster::{Cluster, Place};
 use super::engine_change::change_engine;

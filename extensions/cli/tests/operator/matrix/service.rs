@@ -12,10 +12,10 @@ use quorate::host::Host;
 use quorate::machine::{LogTime, Member};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
 use quorate_partitions::{DiskPartition, KeyRange, Page, Partition, Partitions, PartitionsBuilder};
+use quorate_tests::jobs::{Command, Response};
 use serde::{Deserialize, Serialize};
-use tests::jobs::{Command, Response};
 
-pub(super) type Jobs = tests::jobs::Jobs<true>;
+pub(super) type Jobs = quorate_tests::jobs::Jobs<true>;
 
 const KEY: &str = "jobs";
 

@@ -1,13 +1,13 @@
 //! [`Workload`]: uses a session, a timer, the outbox, the members and a version before a procedure,
 //! and checks them afterwards.
 
-use consensus_api::SessionOp;
 use quorate::ReadLevel;
 use quorate::machine::{Payload, SessionId};
 use quorate::runtime::SessionAnswer;
-use tests::jobs::{Command, Response};
-use tests::process::RERUN;
-use tests::wait::eventually;
+use quorate_consensus_api::SessionOp;
+use quorate_tests::jobs::{Command, Response};
+use quorate_tests::process::RERUN;
+use quorate_tests::wait::eventually;
 
 use super::cluster::{Cluster, Place};
 use super::service::{Jobs, Operation, State};

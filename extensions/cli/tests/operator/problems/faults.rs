@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 use quorate::{ApplyContext, Queryable, StateMachine};
+use quorate_tests::faulty_log::DiskFaults;
+use quorate_tests::skewed_clock::SkewedClock;
+use quorate_tests::wait::eventually_blocking;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use tests::faulty_log::DiskFaults;
-use tests::skewed_clock::SkewedClock;
-use tests::wait::eventually_blocking;
 
 /// The switches of a member.
 #[derive(Clone, Default)]

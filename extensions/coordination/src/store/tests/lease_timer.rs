@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::*;
 use crate::{LeaseTimer, Ticker};

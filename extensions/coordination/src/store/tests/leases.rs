@@ -266,5 +266,5 @@ async fn timer_on_node_without_ticker_ends_all_expired_leases() {
     expire_many(&mut log, measure_step);
     let [node] = quorate::local::cluster(|| log.store.clone()).unwrap();
     let is_last_left = async || node.read(|store| store.leases().count()).await == Ok(1);
-    ::tests::wait::eventually("only the lease of 60 s is left", is_last_left).await;
+    ::quorate_tests::wait::eventually("only the lease of 60 s is left", is_last_left).await;
 }

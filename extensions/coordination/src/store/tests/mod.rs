@@ -6,7 +6,7 @@ mod model;
 mod versions;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
+use quorate_consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 
 use super::*;
 use crate::{

@@ -8,8 +8,8 @@ use std::{fs, thread};
 
 use clap::ValueEnum;
 use quorate_network::Link;
-use tests::process::Process;
-use tests::small_disk::SmallDisk;
+use quorate_tests::process::Process;
+use quorate_tests::small_disk::SmallDisk;
 use tokio::time::timeout;
 
 use crate::REGION;

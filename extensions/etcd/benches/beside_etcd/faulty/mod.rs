@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use std::{iter, panic, thread};
 
 use clap::ValueEnum;
-use consensus_api::internal::lock;
 use quorate::config::ClientConfig;
+use quorate_consensus_api::internal::lock;
 use quorate_load::{Table, rounds};
 use quorate_network::Link;
 use tokio::runtime::Builder;

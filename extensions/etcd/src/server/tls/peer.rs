@@ -4,11 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::health::Findings;
-use consensus_api::internal::lock;
-use credentials::tls::{CertificateAudit, CertificateUsage, Source, caller};
-use credentials::{ByteStream, RefusalLog};
 use quorate::transport::TransportError;
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::internal::lock;
+use quorate_net::tls::{CertificateAudit, CertificateUsage, Source, caller};
+use quorate_net::{ByteStream, RefusalLog};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -175,7 +175,7 @@ impl Loaded {
             client_identity,
             dialled_authority,
         } = config;
-        let read = |file: Option<&Path>| file.map(credentials::tls::read).transpose();
+        let read = |file: Option<&Path>| file.map(quorate_net::tls::read).transpose();
         let mut audit = CertificateAudit::default();
         let certificate = read_certificate(&port.certificate, &port.key, &mut audit)?;
         let client_certificate = client_identity

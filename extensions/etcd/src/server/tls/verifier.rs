@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use credentials::tls::{CertificateAudit, Source, authorities, callers, common_name};
-use credentials::{RefusalLog, pem};
 use quorate::transport::TransportError;
+use quorate_net::tls::{CertificateAudit, Source, authorities, callers, common_name};
+use quorate_net::{RefusalLog, pem};
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -259,7 +259,7 @@ wfyRLDAKBggqhkjOPQQDAgNHADBEAiAhd5yrmRXPhWsUP4/5sQIQyAatVgTKlsOH
 
     #[test]
     fn version_1_certificate_is_refused_with_remedy() {
-        let authority = ::tests::authority::Authority::default().pem();
+        let authority = ::quorate_tests::authority::Authority::default().pem();
         let verifier = Verifier::new(&TlsConfig::new("", ""), Some(&authority)).unwrap();
         let certificate = &pem::certificates(CERTIFICATE, "").unwrap()[0];
         let error = verifier

@@ -12,9 +12,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bcrypt::HashParts;
 use bytes::BytesMut;
-use coordination::Done;
 use quorate::ReadLevel;
 use quorate::machine::Payload;
+use quorate_coordination::Done;
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::accounts::{Access, AccountChange, AccountRefusal, Accounts, Caller, Hidden};
@@ -371,7 +371,7 @@ impl MemberHandle {
     /// Verifies the password and returns a token for the user.
     async fn log_in(&self, name: String, password: String) -> Result<String, Status> {
         // Once the tick is applied, this member's accounts and log time are current.
-        self.execute(Command::Store(coordination::Command::Tick))
+        self.execute(Command::Store(quorate_coordination::Command::Tick))
             .await?;
         let accounts = self.accounts();
         if !accounts.is_enabled() {

@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use std::{iter, mem, vec};
 
 use bytes::Bytes;
-use coordination::KeyValue;
 use hyper::body::{Body, Frame};
 use prost::Message;
+use quorate_coordination::KeyValue;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;

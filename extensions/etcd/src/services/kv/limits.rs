@@ -1,7 +1,7 @@
 //! The limits of requests. Each member checks the requests of its own clients, so members may have
 //! different limits.
 
-use coordination::Transaction;
+use quorate_coordination::Transaction;
 use tonic::Status;
 
 use crate::grpc::status::{from_store_refusal, too_large};

@@ -11,9 +11,9 @@ pub(crate) mod transaction;
 
 use std::pin::Pin;
 
-use coordination::{Command, Contents, Done, RangeQuery, Revision, Selection};
 use futures::Stream;
 use quorate::ReadLevel;
+use quorate_coordination::{Command, Contents, Done, RangeQuery, Revision, Selection};
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::grpc::status::{from_store_refusal, unexpected_result};

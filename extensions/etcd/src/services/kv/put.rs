@@ -1,10 +1,10 @@
 //! The method `KV.Put`. A generated method would allocate large buffers for each call.
 
 use bytes::Bytes;
-use coordination::Transaction;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::{Request, Response};
+use quorate_coordination::Transaction;
 use tonic::Status;
 use tonic::body::Body;
 

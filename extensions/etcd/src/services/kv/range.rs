@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use coordination::{KeyValue, Selection};
 use hyper::{Request, Response};
 use quorate::ReadLevel;
+use quorate_coordination::{KeyValue, Selection};
 use tonic::Status;
 use tonic::body::Body;
 

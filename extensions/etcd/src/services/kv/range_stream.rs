@@ -1,8 +1,8 @@
 //! The method `KV.RangeStream`: sends a range in pages, so that the whole result is never in
 //! memory.
 
-use coordination::{Contents, Detail};
 use futures::{Stream, stream};
+use quorate_coordination::{Contents, Detail};
 use tonic::Status;
 
 use crate::grpc::status::from_store_refusal;

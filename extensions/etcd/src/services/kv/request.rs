@@ -1,11 +1,11 @@
 //! Validates etcd's requests, and converts them into the store's queries and transactions.
 
 use bytes::Bytes;
-use coordination::{
+use quorate::ReadLevel;
+use quorate_coordination::{
     Condition, Delete, Detail, Direction, KeyRange, LeaseId, OrderBy, Property, Put, RangeQuery,
     Relation, Revision, Transaction,
 };
-use quorate::ReadLevel;
 use tonic::Status;
 
 use crate::grpc::status::{INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, VALUE_PROVIDED};

@@ -1,6 +1,6 @@
 //! Converts the store's results into etcd's responses.
 
-use coordination::{KeyValue, OperationAnswer, RangeAnswer, Revision, TransactionAnswer};
+use quorate_coordination::{KeyValue, OperationAnswer, RangeAnswer, Revision, TransactionAnswer};
 
 use crate::grpc::to_i64;
 use crate::services::kv::body::MessageBuilder;

@@ -1,9 +1,9 @@
 //! The methods `KV.DeleteRange` and `KV.Txn`, whose responses may contain the whole store. A
 //! generated method would encode such a response at once, on the node's thread.
 
-use coordination::{KeyValue, OperationAnswer, Transaction, TransactionAnswer};
 use hyper::{Request, Response};
 use quorate::ReadLevel;
+use quorate_coordination::{KeyValue, OperationAnswer, Transaction, TransactionAnswer};
 use tonic::Status;
 use tonic::body::Body;
 

@@ -8,13 +8,13 @@ use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordination::internal::{
+use quorate::Error;
+use quorate_coordination::internal::{
     Joined, KeyFormat, LocalState, Queue, QueueKey, QueueReader, WaitOutcome,
 };
-use coordination::{
+use quorate_coordination::{
     Command, Contents, Done, KeyValue, LeaseId, Put, RangeQuery, Revision, Selection, Transaction,
 };
-use quorate::Error;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 use tonic::Status;

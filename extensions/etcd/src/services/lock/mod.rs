@@ -6,10 +6,10 @@ mod contention;
 use std::pin::Pin;
 
 use bytes::Bytes;
-use coordination::internal::QueueKey;
-use coordination::{Delete, KeyValue, LeaseId, Revision, Transaction};
 use futures::{Stream, stream};
 use quorate::ReadLevel;
+use quorate_coordination::internal::QueueKey;
+use quorate_coordination::{Delete, KeyValue, LeaseId, Revision, Transaction};
 use tonic::{Code, Request, Response, Status, async_trait};
 
 use crate::grpc::to_i64;

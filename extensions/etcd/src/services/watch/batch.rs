@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coordination::Event;
+use quorate_coordination::Event;
 
 use crate::grpc::key_value::{KeyValueEncoder, begin_field, field_bytes};
 use crate::wire::WatchResponse;

@@ -5,9 +5,9 @@ use std::task::{Context, Poll};
 use std::{mem, vec};
 
 use bytes::Bytes;
-use coordination::Event;
 use futures::StreamExt;
 use hyper::body::{Body, Frame};
+use quorate_coordination::Event;
 use tonic::Status;
 
 use crate::grpc::framing::{self, CHUNK_BYTES};

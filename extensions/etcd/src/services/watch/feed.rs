@@ -4,11 +4,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
-use consensus_api::internal::lock;
-use coordination::internal::{UnreadChanges, poll_unread};
-use coordination::{Event, KeyRange, Refusal, Revision, Watch};
 use futures::future::{AbortHandle, Abortable, Pending, abortable, pending};
 use futures::{FutureExt, Stream};
+use quorate_consensus_api::internal::lock;
+use quorate_coordination::internal::{UnreadChanges, poll_unread};
+use quorate_coordination::{Event, KeyRange, Refusal, Revision, Watch};
 
 use crate::services::watch::batch::{ResponseBatch, event_bytes};
 use crate::wire::WatchCreateRequest;
@@ -216,7 +216,7 @@ fn push_event(responses: &mut Vec<ResponseBatch>, event: Event, accepts_fragment
 
 #[cfg(test)]
 mod tests {
-    use coordination::KeyValue;
+    use quorate_coordination::KeyValue;
 
     use super::*;
 

@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordination::Revision;
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
+use quorate_coordination::Revision;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, Interval, interval_at};
 use tonic::{Status, Streaming};

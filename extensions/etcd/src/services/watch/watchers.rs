@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::{Context, Poll, ready};
 
-use coordination::{KeyRange, Revision, Watches};
 use futures::StreamExt;
 use futures::stream::SelectAll;
+use quorate_coordination::{KeyRange, Revision, Watches};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::services::watch::feed::{Feed, FeedHandle, FeedId, FeedUpdate, WatchOptions};
@@ -183,10 +183,10 @@ impl Watchers {
 mod tests {
     use std::sync::Arc;
 
-    use coordination::{Command, Put, Store, Transaction};
     use futures::task::noop_waker_ref;
     use quorate::machine::{Index, LogTime};
     use quorate::{ApplyContext, StateMachine};
+    use quorate_coordination::{Command, Put, Store, Transaction};
     use tokio::sync::Semaphore;
 
     use super::*;

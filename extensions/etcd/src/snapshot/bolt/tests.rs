@@ -3,7 +3,7 @@
 use std::io::{self, Cursor};
 
 use bytes::{Buf, Bytes};
-use consensus_api::{NodeId, Prng};
+use quorate_consensus_api::{NodeId, Prng};
 
 use super::*;
 

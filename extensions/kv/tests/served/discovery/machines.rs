@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use tests::wait::eventually_blocking;
+use quorate_tests::wait::eventually_blocking;
 
 use crate::health::OBSERVED;
 use crate::processes::Cluster;

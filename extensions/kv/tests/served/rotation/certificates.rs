@@ -5,10 +5,10 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, SystemTime};
 
+use quorate_tests::authority::Authority;
+use quorate_tests::ports::free_ports;
+use quorate_tests::process::RERUN;
 use rcgen::{CertificateParams, date_time_ymd};
-use tests::authority::Authority;
-use tests::ports::free_ports;
-use tests::process::RERUN;
 
 use super::*;
 

@@ -6,7 +6,7 @@ pub(crate) mod properties;
 
 use std::time::Instant;
 
-use consensus_api::{GroupId, NodeId, Prng};
+use quorate_consensus_api::{GroupId, NodeId, Prng};
 
 use self::model::{MIB, Model};
 use super::decide;

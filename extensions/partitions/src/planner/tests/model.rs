@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::{GroupId, NodeId, Prng};
+use quorate_consensus_api::{GroupId, NodeId, Prng};
 
 use crate::config::PlannerConfig;
 use crate::error::Error;

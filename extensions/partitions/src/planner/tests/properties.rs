@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
-use consensus_api::{GroupId, NodeId, Prng};
+use quorate_consensus_api::{GroupId, NodeId, Prng};
 
 use super::model::{MIB, Model};
 use crate::config::PlannerConfig;

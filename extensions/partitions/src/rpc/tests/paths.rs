@@ -2,9 +2,9 @@
 
 use std::sync::mpsc;
 
-use ::tests::virtual_clock::VirtualClock;
-use consensus_api::{Identity, TransportError};
+use ::quorate_tests::virtual_clock::VirtualClock;
 use futures::FutureExt;
+use quorate_consensus_api::{Identity, TransportError};
 
 use super::*;
 use crate::routed::{EncodedStep, Request};

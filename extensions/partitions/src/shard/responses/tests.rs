@@ -1,6 +1,6 @@
 //! Tests of the table of responses: retries, eviction, limits and encodings.
 
-use consensus_api::Prng;
+use quorate_consensus_api::Prng;
 
 use super::*;
 

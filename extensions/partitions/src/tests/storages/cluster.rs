@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, NodeId, Payload};
-use node::{Host, OnDisk};
 use quorate::Raft;
 use quorate::engine::Engine;
+use quorate_consensus_api::{GroupId, NodeId, Payload};
+use quorate_node::{Host, OnDisk};
 use tempfile::TempDir;
 
 use super::disk_table::{DiskCommand, DiskTable};

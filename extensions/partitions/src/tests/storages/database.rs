@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consensus_api::internal::database::Database;
-use consensus_api::{ApplyContext, Failure, Index, LogTime, Payload, StateMachine};
+use quorate_consensus_api::internal::database::Database;
+use quorate_consensus_api::{ApplyContext, Failure, Index, LogTime, Payload, StateMachine};
 
 use super::disk_table::{DiskCommand, DiskTable};
 use super::{Disk, FIRST, SECOND_GROUP, all};
@@ -168,7 +168,7 @@ fn directory_in_use_is_rejected() {
 #[cfg(target_os = "linux")]
 #[test]
 fn directory_of_host_is_durable_on_any_file_system() {
-    tests::strace::check_directory_creation(|root| {
+    quorate_tests::strace::check_directory_creation(|root| {
         Directories::new(root, Arc::new(DiskTable::open)).map(drop)
     });
 }

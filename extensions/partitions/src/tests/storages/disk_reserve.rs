@@ -1,10 +1,10 @@
 //! Splits, exports and imports on a disk that has only its reserve left.
 
-use consensus_api::health::ProblemKind;
 use quorate::Raft;
+use quorate_consensus_api::health::ProblemKind;
+use quorate_tests::small_disk::SmallDisk;
+use quorate_tests::wait::eventually_blocking;
 use tempfile::TempDir;
-use tests::small_disk::SmallDisk;
-use tests::wait::eventually_blocking;
 
 use super::cluster::Cluster;
 use super::{Disk, assert_refused, backup_of_two_ranges, send_images};

@@ -6,8 +6,8 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::Payload;
-use node::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
+use quorate_consensus_api::Payload;
+use quorate_node::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
 use redb::{
     BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend,
     TableDefinition, WriteTransaction,
@@ -141,7 +141,10 @@ impl DiskQueryable for DiskTable {
     type Answer = Rows;
 
     fn query(&self, lookup: Lookup) -> Rows {
-        consensus_api::Queryable::query(&Table(self.rows(&KeyRange::all()).unwrap()), lookup)
+        quorate_consensus_api::Queryable::query(
+            &Table(self.rows(&KeyRange::all()).unwrap()),
+            lookup,
+        )
     }
 }
 

@@ -11,10 +11,10 @@ mod shutdown;
 use std::ops::Range;
 
 use bytes::Bytes;
-use consensus_api::{GroupId, NodeId};
 use quorate::engine::Engine;
 use quorate::{Paxos, Raft};
-use testkit::hosts::{NetworkFaults, ReplicaFault};
+use quorate_consensus_api::{GroupId, NodeId};
+use quorate_testkit::hosts::{NetworkFaults, ReplicaFault};
 
 use self::cluster::{Backup, Cluster, Request, Storage};
 pub(super) use self::cluster::{Disk, Memory};

@@ -5,13 +5,13 @@ use std::pin::pin;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use ::tests::ClusterSetup;
-use ::tests::wait::eventually;
-use consensus_api::{Index, StateMachine};
+use ::quorate_tests::ClusterSetup;
+use ::quorate_tests::wait::eventually;
 use futures::FutureExt;
-use node::internal::HostInternals;
-use node::{Choice, Host, OnDisk};
 use quorate::Raft;
+use quorate_consensus_api::{Index, StateMachine};
+use quorate_node::internal::HostInternals;
+use quorate_node::{Choice, Host, OnDisk};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

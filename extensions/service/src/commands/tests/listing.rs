@@ -10,9 +10,9 @@ use quorate::engine::{DefaultEngine, Engine};
 use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
+use quorate_tests::process::Process;
+use quorate_tests::wait::eventually;
 use serde_json::json;
-use tests::process::Process;
-use tests::wait::eventually;
 
 use super::machines::{Command, Counter, in_memory, on_disk};
 use super::{Member, Shell};

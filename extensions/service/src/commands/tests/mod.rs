@@ -126,7 +126,7 @@ impl Shell {
             access,
         );
         let listener = listener.unwrap();
-        tests::wait::eventually("a cluster ID", async || node.cluster_id()).await;
+        quorate_tests::wait::eventually("a cluster ID", async || node.cluster_id()).await;
         self.endpoint = Some(listener.local_addr().to_string());
         Member { node, listener }
     }

@@ -7,9 +7,9 @@ use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::engine::DefaultEngine;
 use quorate::offline::{BackupHistory, NewMember, Until, restore_until};
-use tests::files::{flip_byte, flip_in_segment};
-use tests::process::Process;
-use tests::wait::eventually;
+use quorate_tests::files::{flip_byte, flip_in_segment};
+use quorate_tests::process::Process;
+use quorate_tests::wait::eventually;
 
 use super::Shell;
 use super::machines::{Counter, in_memory, on_disk};
@@ -171,7 +171,7 @@ async fn remedies_for_damaged_log_name_service_and_work() {
     shell.ok(r#"call {"Add":1}"#);
     member.stop().await;
     let data = shell.path().join("data");
-    tests::files::copy_directory(&data, &shell.path().join("copy"));
+    quorate_tests::files::copy_directory(&data, &shell.path().join("copy"));
     shell.fails("log verify copy", 1, "`counter log accept-moved`");
     shell.fails("archive tmp --list", 1, "`counter recover`");
 

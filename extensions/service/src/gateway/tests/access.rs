@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use credentials::tls::{Certificate, authorities, caller};
 use quorate::NodeId;
 use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
-use tests::authority::Authority;
+use quorate_net::tls::{Certificate, authorities, caller};
+use quorate_tests::authority::Authority;
 use tokio_rustls::TlsConnector;
 
 use self::captured_log::CapturedLog;

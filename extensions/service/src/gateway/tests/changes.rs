@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_tests::wait::eventually;
 use serde_json::json;
-use tests::wait::eventually;
 
 use super::fixture::{Command, Setup, cluster, patient};
 

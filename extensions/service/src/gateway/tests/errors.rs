@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use consensus_api::internal::RESPONSE_UNAVAILABLE;
 use quorate::Error;
 use quorate::runtime::KeyedError;
+use quorate_consensus_api::internal::RESPONSE_UNAVAILABLE;
 use serde_json::Value;
 
 use super::fixture::Setup;

@@ -9,9 +9,9 @@ use quorate::client::ClientAccess;
 use quorate::config::ClientListenerConfig;
 use quorate::local::cluster_with_config;
 use quorate::{ApplyContext, Node, NodeConfig, Queryable, Raft, StateMachine, snapshot_with_serde};
+use quorate_tests::wait::Wait;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-use tests::wait::Wait;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -190,7 +190,7 @@ pub(super) async fn exchange(
     let mut response = String::new();
     let read = timeout(Wait::DEFAULT.timeout, socket.read_to_string(&mut response));
     read.await.unwrap().unwrap();
-    let (status, body) = tests::http::status_and_body(&response);
+    let (status, body) = quorate_tests::http::status_and_body(&response);
     Reply {
         status,
         head: response[..response.len() - body.len()].to_owned(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::routing::any;
 use quorate::client::{ClientAccess, Permission, Secret};
-use tests::wait::{Wait, eventually};
+use quorate_tests::wait::{Wait, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -120,7 +120,7 @@ fn fuzz_mutated_commands_parse_or_are_refused() {
     ];
     let input = (command(), vec((any::<Index>(), 0..4_usize, fragment), 0..4));
     let time = env::var("QUORATE_FUZZ_SECONDS").map_or(Duration::ZERO, |time| {
-        program::duration::seconds(&time).unwrap()
+        quorate_program::duration::seconds(&time).unwrap()
     });
     let start = Instant::now();
     let cases = 1000;

@@ -7,9 +7,9 @@ use quorate::client::ClientAccess;
 use quorate::config::ClientListenerConfig;
 use quorate::machine::{Index, Raw};
 use quorate::{ApplyContext, Queryable, ReadLevel, StateMachine, snapshot_with_serde};
+use quorate_tests::process::is_installed;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tests::process::is_installed;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -44,14 +44,14 @@ async fn member_without_quorum_serves_only_weak_read_level() {
         ("POST /v1/queries", r#""Total""#),
         ("POST /v1/commands", r#""Reset""#),
     ] {
-        tests::wait::eventually("the node's own error", async || {
+        quorate_tests::wait::eventually("the node's own error", async || {
             let reply = a.send(line, "", body).await;
             let has_no_leader = reply.status == 503 && reply.refusal().1 == "no_leader";
             has_no_leader && reply.head.contains("retry-after: 1")
         })
         .await;
     }
-    tests::wait::eventually("an answer", async || {
+    quorate_tests::wait::eventually("an answer", async || {
         let line = "POST /v1/queries?level=at-least:0";
         a.send(line, "", r#""Total""#).await.status == 200
     })

@@ -1,8 +1,8 @@
 //! Tests of the stored bytes of a tablet's snapshots and commands, and of damaged input.
 
-use consensus_api::{LogTime, NodeId, Payload, Snapshot, StateMachine};
+use quorate_consensus_api::{LogTime, NodeId, Payload, Snapshot, StateMachine};
 use quorate_partitions::{KeyRange, Partition};
-use testkit::Random;
+use quorate_testkit::Random;
 
 use super::{LIMITS, Log, NOON, at, bytes, committed, delete, put, read, scanned};
 use crate::protocol::{Command, Keys, LoadAction, QueueAction, Resolution, Step, TicketUse};

@@ -1,6 +1,6 @@
 //! Tests of a tablet's history holds, and of the impediments that it reports.
 
-use consensus_api::{LogTime, NodeId, Queryable};
+use quorate_consensus_api::{LogTime, NodeId, Queryable};
 use quorate_partitions::{Impediment, KeyRange, Partition};
 
 use super::{LIMITS, Log, NOON, YEAR_MS, at, bytes, put};

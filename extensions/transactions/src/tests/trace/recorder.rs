@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, Index, Queryable, StateMachine};
+use quorate_consensus_api::{ApplyContext, Index, Queryable, StateMachine};
 use quorate_partitions::{KeyRange, Partition};
 
 use crate::Tablet;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::protocol::stream::read_frame;
 use crate::protocol::wire::OVERHEAD_BYTES;
-use credentials::{ByteStream, Socket};
-use node::BackupError;
+use quorate_net::{ByteStream, Socket};
+use quorate_node::BackupError;
 use tokio::join;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc};

@@ -5,7 +5,7 @@
 #[path = "../../../../../tests/support/authority.rs"]
 mod authority;
 
-use credentials::ByteStream;
+use quorate_net::ByteStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::join;
 use tokio::net::TcpListener;
@@ -149,7 +149,7 @@ async fn tls_on_one_side_only_fails_with_reason() {
 async fn certificates_and_secrets_grant_permissions() {
     let cluster_ca = Authority::default();
     let operators = Authority::default();
-    let secret = |byte| credentials::Secret::new([byte; 32]).unwrap();
+    let secret = |byte| quorate_net::Secret::new([byte; 32]).unwrap();
     let tls = listener_tls(&cluster_ca, &["127.0.0.1"]);
     let tls = tls
         .admit_pem(Permission::Administer, &operators.pem())

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::Failure;
+use quorate_consensus_api::Failure;
 
 use crate::applier::keys::paged_queue::{PAGE_BYTES, PagedQueue, page_numbers};
 use crate::applier::keys::{KeyQueues, Keys};

@@ -11,7 +11,7 @@
 
 use std::io::{self, Read, Write};
 
-use consensus_api::{Failure, LogTime};
+use quorate_consensus_api::{Failure, LogTime};
 
 use crate::applier::keys::paged_queue::PagedQueue;
 use crate::applier::keys::{KeyQueues, Keys};

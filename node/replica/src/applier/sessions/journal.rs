@@ -15,8 +15,8 @@
 //! client's commands, so that a retry is not applied again.
 
 use bytes::{Buf, BufMut, Bytes};
-use consensus_api::internal::{Encoding, Optional};
-use consensus_api::{Index, LogTime, MessageError, SessionId};
+use quorate_consensus_api::internal::{Encoding, Optional};
+use quorate_consensus_api::{Index, LogTime, MessageError, SessionId};
 
 use crate::applier::sessions::Sessions;
 

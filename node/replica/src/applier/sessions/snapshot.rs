@@ -16,7 +16,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use consensus_api::{Failure, Index, LogTime, SessionId};
+use quorate_consensus_api::{Failure, Index, LogTime, SessionId};
 
 use crate::applier::sessions::{CachedResponse, Limits, Session, Sessions};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::Index;
 use proptest::prelude::*;
+use quorate_consensus_api::Index;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use consensus_api::{ApplyContext, Membership, StateMachine, snapshot_with_serde};
+use quorate_consensus_api::{ApplyContext, Membership, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use crate::applier::Applier;

@@ -11,9 +11,9 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::Prng;
-use consensus_api::internal::database::Database;
-use consensus_api::internal::lock;
+use quorate_consensus_api::Prng;
+use quorate_consensus_api::internal::database::Database;
+use quorate_consensus_api::internal::lock;
 
 use self::counter::{Counter, Disk, response};
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use consensus_api::{ProposalId, Snapshot, snapshot_with_serde};
+use quorate_consensus_api::{ProposalId, Snapshot, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 use super::super::*;

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use consensus_api::{ApplyContext, Failure, Membership, SerdeSnapshot, StateMachine};
+use quorate_consensus_api::{ApplyContext, Failure, Membership, SerdeSnapshot, StateMachine};
 
 use crate::applier::Applier;
 use crate::applier::verification::VERIFY_BYTES_MAX;

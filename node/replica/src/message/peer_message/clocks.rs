@@ -3,7 +3,7 @@
 //! *Log time* is the timestamp of entries, which is equal on all nodes. An *incarnation* is one run
 //! of a node.
 
-use consensus_api::{Incarnation, LogTime, Time};
+use quorate_consensus_api::{Incarnation, LogTime, Time};
 
 /// A clock query or its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

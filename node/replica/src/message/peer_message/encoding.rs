@@ -4,8 +4,8 @@
 //! has recorded for the receiver.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::internal::{Encoding, Padded, Rest, Variants, ZeroIsNone, Zeros};
-use consensus_api::{
+use quorate_consensus_api::internal::{Encoding, Padded, Rest, Variants, ZeroIsNone, Zeros};
+use quorate_consensus_api::{
     Frame, Incarnation, Message, MessageError, ReadId, SnapshotMark, StoreId, Time, Wire, wire,
 };
 

@@ -8,7 +8,7 @@
 //! has recorded for the receiver.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{MessageError, StoreId, Wire};
+use quorate_consensus_api::{MessageError, StoreId, Wire};
 
 const HELLO: StoreId = StoreId(u128::from_le_bytes(*b"hello of cluster"));
 const VERSION: StoreId = StoreId(u128::from_le_bytes(*b"version of node:"));

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::BufMut;
-use consensus_api::{Entry, EntryKind, Frame, LogTime, PROTOCOL_VERSION, ProposalId, Time, record};
+use quorate_consensus_api::{
+    Entry, EntryKind, Frame, LogTime, PROTOCOL_VERSION, ProposalId, Time, record,
+};
 
 use super::encoding::SEPARATE_HEADER;
 use super::*;

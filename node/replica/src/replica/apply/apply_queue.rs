@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use consensus_api::{Entry, Index};
+use quorate_consensus_api::{Entry, Index};
 
 use crate::config::NodeConfig;
 use crate::replica::apply::log_offsets::{LogOffsets, SAMPLE_DISTANCE_BYTES_MIN};

@@ -8,7 +8,7 @@
 
 use std::ops::Range;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Engine, Entry, EntryKind, Error, Event, Index, LogTime, Membership, SnapshotMark, StorageError,
     Time,
 };

@@ -8,7 +8,9 @@
 //! A snapshot's *mark* names its last entry, and the membership as of that entry. *Log time* is the
 //! timestamp of entries, which is equal on all nodes.
 
-use consensus_api::{Engine, Entry, Index, LogSummary, LogTime, SnapshotMark, StorageError};
+use quorate_consensus_api::{
+    Engine, Entry, Index, LogSummary, LogTime, SnapshotMark, StorageError,
+};
 
 use crate::config::NodeConfig;
 use crate::replica::Replica;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::Index;
+use quorate_consensus_api::Index;
 
 /// Bounds on the distance in bytes between two sampled log offsets.
 const SAMPLE_DISTANCE_BYTES_MAX: u64 = 256 << 10;

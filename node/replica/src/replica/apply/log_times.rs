@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use consensus_api::{Index, LogTime};
+use quorate_consensus_api::{Index, LogTime};
 
 /// Number of samples in the lookback period.
 const SAMPLES: u64 = 16;
@@ -92,7 +92,7 @@ impl LogTimes {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

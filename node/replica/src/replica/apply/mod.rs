@@ -14,7 +14,7 @@ pub(crate) mod snapshots;
 
 use std::sync::Arc;
 
-use consensus_api::{Index, LogSummary};
+use quorate_consensus_api::{Index, LogSummary};
 
 use self::apply_queue::ApplyQueue;
 use self::history::History;

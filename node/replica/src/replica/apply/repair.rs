@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use consensus_api::internal::Backoff;
-use consensus_api::{Engine, Index, Repair, StorageError, Time};
+use quorate_consensus_api::internal::Backoff;
+use quorate_consensus_api::{Engine, Index, Repair, StorageError, Time};
 
 use crate::format::reserved_sessions::time_tick;
 use crate::replica::requests::proposals::InternalProposal;
@@ -86,7 +86,7 @@ impl Repairs {
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the work that the storage needs. See
-    /// [`LogStorage::needed_repair`](consensus_api::LogStorage::needed_repair).
+    /// [`LogStorage::needed_repair`](quorate_consensus_api::LogStorage::needed_repair).
     #[inline]
     pub fn set_needed_repair(&mut self, repair: Repair) {
         if repair != self.apply.repairs.needed {

@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Index, NodeId, Sent, SnapshotMark, Time};
+use quorate_consensus_api::{Index, NodeId, Sent, SnapshotMark, Time};
 
 /// The needed index when no member needs any entry.
 pub(crate) const NO_INDEX: Index = Index(u64::MAX);

@@ -13,7 +13,7 @@
 //! An anchor, a new interval or a new rank moves the turns, which shortens one interval. A token
 //! bucket limits such early snapshots, so the long-run rate rises by at most `1 / SLACK_INTERVALS`.
 
-use consensus_api::{Index, NodeId};
+use quorate_consensus_api::{Index, NodeId};
 
 use crate::config::NodeConfig;
 

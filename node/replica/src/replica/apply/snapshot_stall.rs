@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Engine, Index, Time};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Engine, Index, Time};
 
 use crate::config::NodeConfig;
 use crate::health::text::{approximate, byte_size};

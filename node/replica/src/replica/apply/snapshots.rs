@@ -2,7 +2,7 @@
 //!
 //! An entry is *dispatched* once it is passed to the state machine.
 
-use consensus_api::{Error, Index};
+use quorate_consensus_api::{Error, Index};
 
 use crate::replica::apply::Apply;
 use crate::replica::context::Context;
@@ -95,7 +95,7 @@ impl Apply {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::LogSummary;
+    use quorate_consensus_api::LogSummary;
 
     use super::*;
     use crate::replica::context::tests::context;

@@ -12,7 +12,7 @@
 pub(crate) mod paths;
 pub(crate) mod transit;
 
-use consensus_api::{Engine, NodeId, WriteSeq};
+use quorate_consensus_api::{Engine, NodeId, WriteSeq};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage, ProbeId};

@@ -10,7 +10,7 @@
 //! An announcement expires after an election timeout, and covers only the entries for peers that
 //! the sender hears. So a sender that has crashed or is cut off does not stop the other members.
 
-use consensus_api::{Engine, Error, Index, NodeId, Time};
+use quorate_consensus_api::{Engine, Error, Index, NodeId, Time};
 
 use crate::message::peer_message::PeerMessage;
 use crate::replica::Replica;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Entry, Index};
+use quorate_consensus_api::{Entry, Index};
 
 /// Recent entries by index, within a budget in bytes. The budget evicts no entry that is not
 /// durable yet, because the cache has its only copy.
@@ -135,7 +135,7 @@ const HOLE_MAX: usize = 4096;
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::record::HEADER_BYTES;
+    use quorate_consensus_api::record::HEADER_BYTES;
 
     use super::*;
     use crate::fixtures::entry;

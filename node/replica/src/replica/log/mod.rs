@@ -7,8 +7,8 @@ pub(crate) mod disk_space;
 pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Batch, Effects, Index, Op, Time, WriteSeq};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Batch, Effects, Index, Op, Time, WriteSeq};
 
 use self::cache::Cache;
 use self::disk_space::DiskSpaceMonitor;
@@ -122,7 +122,7 @@ impl<M> LogState<M> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Entry, Generation};
+    use quorate_consensus_api::{Entry, Generation};
 
     use super::*;
 

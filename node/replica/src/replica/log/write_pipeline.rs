@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Batch, Index, Outgoing, WriteSeq};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Batch, Index, Outgoing, WriteSeq};
 
 /// Maximum number of writes in flight.
 const IN_FLIGHT_MAX: usize = 8;
@@ -205,7 +205,7 @@ impl<M> WritePipeline<M> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{After, NodeId, Op};
+    use quorate_consensus_api::{After, NodeId, Op};
 
     use super::*;
     use crate::fixtures::entry;

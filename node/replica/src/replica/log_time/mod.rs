@@ -8,8 +8,8 @@ mod timekeeper;
 
 use std::time::Duration;
 
-use consensus_api::internal::Backoff;
-use consensus_api::{
+use quorate_consensus_api::internal::Backoff;
+use quorate_consensus_api::{
     Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, Time, record,
 };
 

@@ -7,8 +7,8 @@
 //!
 //! An *incarnation* is one run of a node.
 
-use consensus_api::internal::{DedupTable, RecentRequests, RequestState};
-use consensus_api::{Membership, ProposalId};
+use quorate_consensus_api::internal::{DedupTable, RecentRequests, RequestState};
+use quorate_consensus_api::{Membership, ProposalId};
 
 use crate::format::admin_sequence::AdminSequence;
 use crate::message::admin_request::AdminOutcome;
@@ -60,7 +60,7 @@ const fn number_of(request: ProposalId) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Incarnation, NodeId};
+    use quorate_consensus_api::{Incarnation, NodeId};
 
     use super::*;
 

@@ -17,7 +17,7 @@ pub(crate) mod quorum_check;
 
 use std::collections::BTreeMap;
 
-use consensus_api::{
+use quorate_consensus_api::{
     Capabilities, EngineStatus, Error, Generation, Index, Membership, NodeId, ProposalId, Refusal,
     Role, Time,
 };

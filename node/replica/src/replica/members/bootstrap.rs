@@ -25,9 +25,9 @@ pub(crate) mod decision;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::internal::{Lineage, program_name};
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::internal::{Lineage, program_name};
+use quorate_consensus_api::{
     Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId,
     Time,
 };

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::internal::PayloadSchema;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::PayloadSchema;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Engine, Error, Event, Generation, Index, Membership, NodeId, PeerConnection, ProposalId,
     ReadId, Time,
 };

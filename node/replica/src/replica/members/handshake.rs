@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{ClusterId, Index, Membership, NodeId, StoreId, Time};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{ClusterId, Index, Membership, NodeId, StoreId, Time};
 
 use crate::message::hello::Hello;
 use crate::message::peer_message::{NodeMessage, PeerMessage, StoreVerdict};

@@ -5,8 +5,8 @@
 //! in a handshake. A *verdict* says which store the sender has recorded for the receiver. A
 //! *lineage* is a prefix of the cluster ID, which a new cluster takes over from an earlier one.
 
-use consensus_api::internal::Lineage;
-use consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
+use quorate_consensus_api::internal::Lineage;
+use quorate_consensus_api::{ClusterId, Engine, Event, Index, Membership, NodeId, StoreId};
 
 use crate::cluster_version::ClusterVersion;
 use crate::log_field::log_field;

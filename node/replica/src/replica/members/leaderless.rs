@@ -11,7 +11,7 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{Engine, Event, NodeId};
+use quorate_consensus_api::{Engine, Event, NodeId};
 
 use crate::cluster_version::{ClusterVersion, unreported_version};
 use crate::message::admin_request::AdminOutcome;

@@ -25,7 +25,7 @@ pub(crate) mod stores;
 pub(crate) mod transport_peers;
 pub(crate) mod versions;
 
-use consensus_api::{Identity, LogSummary, Membership, NodeId, SnapshotMark, Time};
+use quorate_consensus_api::{Identity, LogSummary, Membership, NodeId, SnapshotMark, Time};
 
 use self::admin_requests::AdminRequests;
 use self::bootstrap::Bootstrap;

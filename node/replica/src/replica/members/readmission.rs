@@ -7,7 +7,7 @@
 //! 1. The new store sends [`Readmit`](crate::message::peer_message::PeerMessage::Readmit) to each
 //!    member that rejects it. Only the leader or the coordinator acts on that message.
 //! 2. If the member is a voter, it becomes a learner that
-//!    [returns](consensus_api::Membership::returns). It keeps the damaged store's ID until that
+//!    [returns](quorate_consensus_api::Membership::returns). It keeps the damaged store's ID until that
 //!    change is committed. From then on the other voters decide alone, and any quorum of them holds
 //!    everything that the lost votes helped to commit. So a member that still counts the lost votes
 //!    gains nothing.
@@ -19,7 +19,7 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use consensus_api::{Membership, NodeId, StoreId};
+use quorate_consensus_api::{Membership, NodeId, StoreId};
 
 use crate::message::admin_request::AdminRequest;
 use crate::replica::context::Context;

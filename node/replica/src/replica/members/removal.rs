@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark, Time};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark, Time};
 
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;

@@ -5,7 +5,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use consensus_api::{EngineStatus, Generation, Membership, NodeId, Role};
+use quorate_consensus_api::{EngineStatus, Generation, Membership, NodeId, Role};
 
 use crate::replica::context::Context;
 use crate::replica::members::Members;

@@ -14,8 +14,8 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Index, Membership, NodeId, StoreId};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Index, Membership, NodeId, StoreId};
 
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
 use crate::replica::context::Context;
@@ -278,7 +278,7 @@ const QUARANTINED: &str =
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{LogSummary, Op, SnapshotMark};
+    use quorate_consensus_api::{LogSummary, Op, SnapshotMark};
 
     use super::*;
     use crate::replica::context::tests::context;

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Index, LogSummary, Membership, NodeId, Time};
+use quorate_consensus_api::{Index, LogSummary, Membership, NodeId, Time};
 
 use crate::replica::context::Context;
 use crate::replica::members::transport_peers::address_discovery::AddressDiscovery;
@@ -167,7 +167,7 @@ fn with_addresses<'a>(members: &'a Membership, others: &Membership) -> Cow<'a, M
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Entry, EntryKind, LogTime, Op, ProposalId, StoreId};
+    use quorate_consensus_api::{Entry, EntryKind, LogTime, Op, ProposalId, StoreId};
 
     use super::*;
     use crate::fixtures::voters;

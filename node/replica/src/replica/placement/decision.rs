@@ -8,7 +8,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use consensus_api::NodeId;
+use quorate_consensus_api::NodeId;
 
 use crate::message::placement::Rank;
 use crate::placement_status::MoveReason;

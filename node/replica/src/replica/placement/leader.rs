@@ -4,7 +4,7 @@
 //! leader, from its priorities and its zone. Members report to the leader once per *round*, which
 //! is half an election timeout.
 
-use consensus_api::{Engine, NodeId, Time};
+use quorate_consensus_api::{Engine, NodeId, Time};
 
 use crate::message::peer_message::PeerMessage;
 use crate::message::placement::{PlacementMessage, PlacementReport, Rank};

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use consensus_api::{Membership, NodeId};
+use quorate_consensus_api::{Membership, NodeId};
 
 /// Number of rounds in which a sample counts.
 const SAMPLE_ROUNDS: usize = 8;

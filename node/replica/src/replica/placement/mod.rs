@@ -26,7 +26,7 @@ mod measurements;
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Engine, Entry, Generation, NodeId, Time};
+use quorate_consensus_api::{Engine, Entry, Generation, NodeId, Time};
 
 use crate::config::{LeaderPlacement, NodeConfig};
 use crate::message::peer_message::{ClockMessage, PeerMessage};

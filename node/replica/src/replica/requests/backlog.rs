@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{EntryKind, Time};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{EntryKind, Time};
 
 use crate::replica::requests::queue::{ProposalBatch, Queue};
 

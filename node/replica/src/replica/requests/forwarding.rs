@@ -4,9 +4,9 @@
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use bytes::Bytes;
-use consensus_api::internal::DedupTable;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Entry, EntryKind, Membership, NodeId, ProposalId};
+use quorate_consensus_api::internal::DedupTable;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Entry, EntryKind, Membership, NodeId, ProposalId};
 
 use crate::format::agreement::Agreement;
 use crate::format::request_header::RequestHeader;

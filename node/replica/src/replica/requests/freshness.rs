@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use consensus_api::{Index, Time};
+use quorate_consensus_api::{Index, Time};
 
 /// Tracks the staleness of the local state from completed read-index rounds. Each round confirms
 /// that the state at the read index contains every write that completed before the round began.

@@ -13,8 +13,8 @@ pub(crate) mod reads;
 pub(crate) mod stage;
 pub(crate) mod waiting_list;
 
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{
     Effects, Error, Generation, Identity, Index, NodeId, Outcome, ReadId, Refusal,
 };
 
@@ -204,7 +204,7 @@ impl<P, R> Requests<P, R> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use consensus_api::{LogTime, NodeId, Time};
+    use quorate_consensus_api::{LogTime, NodeId, Time};
 
     use super::*;
     use crate::replica::context::tests::context;

@@ -3,7 +3,7 @@
 //! The replica measures nothing. It reports each change of stage to the driver, with the *tickets*
 //! of the requests: the values that the driver has attached to them.
 
-use consensus_api::Time;
+use quorate_consensus_api::Time;
 
 /// What a request waits for, as its own node sees it. A request is in one stage at a time. It may
 /// skip a stage, and it repeats stages if it is retried.

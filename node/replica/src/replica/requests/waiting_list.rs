@@ -106,7 +106,7 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::Prng;
+    use quorate_consensus_api::Prng;
 
     use super::*;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::{Index, NodeId, Time};
+use quorate_consensus_api::{Index, NodeId, Time};
 
 use crate::message::peer_message::{PeerMessage, TransferProgress};
 use crate::replica::context::Context;

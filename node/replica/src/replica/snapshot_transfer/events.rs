@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
+use quorate_consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 
 use crate::config::SnapshotSource;
 use crate::message::attachment::Attachment;

@@ -9,8 +9,8 @@
 //! A snapshot's *mark* names its last entry, and the membership as of that entry. A *time tick* is
 //! an entry that only advances log time, the timestamp that all nodes share.
 
-use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
 
 use crate::format::reserved_sessions::time_tick;
 use crate::message::peer_message::PeerMessage;

@@ -11,7 +11,7 @@ pub(crate) mod sending;
 
 use std::time::Duration;
 
-use consensus_api::{Index, NodeId, StoreId, Time, WriteSeq};
+use quorate_consensus_api::{Index, NodeId, StoreId, Time, WriteSeq};
 
 use self::deferred::DeferredTransfers;
 use self::delegation::Delegations;
@@ -287,7 +287,7 @@ fn request_read(chunk: Option<ChunkRead>, cx: &mut Context) {
 
 #[cfg(test)]
 mod tests {
-    use consensus_api::{Generation, Membership, SnapshotMark};
+    use quorate_consensus_api::{Generation, Membership, SnapshotMark};
 
     use super::*;
     use crate::replica::context::tests::context;

@@ -13,9 +13,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use consensus_api::internal::Backoff;
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{Index, NodeId, Time};
+use quorate_consensus_api::internal::Backoff;
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{Index, NodeId, Time};
 
 use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::outputs::{Chunk, ChunkRead};
@@ -385,7 +385,7 @@ impl OutgoingTransfers {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use consensus_api::{Generation, Membership, SnapshotMark};
+    use quorate_consensus_api::{Generation, Membership, SnapshotMark};
 
     use super::*;
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{Engine, Membership, NodeId};
+use quorate_consensus_api::{Engine, Membership, NodeId};
 
 use crate::message::impairment::Impairment;
 use crate::message::peer_message::PeerMessage;

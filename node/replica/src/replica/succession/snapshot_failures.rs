@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consensus_api::health::{Condition, ProblemKind};
-use consensus_api::internal::mutation::mutated;
-use consensus_api::{NodeId, Time};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::internal::mutation::mutated;
+use quorate_consensus_api::{NodeId, Time};
 
 use crate::replica::context::Context;
 use crate::replica::succession::{LASTING_ROUNDS, rounds, timeouts};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use consensus_api::{Engine, Event, Index, NodeId};
+use quorate_consensus_api::{Engine, Event, Index, NodeId};
 
 use super::Schedule;
 use crate::protocol::{Packet, timing};

@@ -7,8 +7,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use testkit::Random;
-use tests::process::Process;
+use quorate_testkit::Random;
+use quorate_tests::process::Process;
 
 use super::{ETCD_PORT, Etcd, Gateway};
 use crate::cluster::{Cluster, address};

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use quorate_testkit::Random;
 use serde_json::{Value, json};
-use testkit::Random;
 
 use self::leases::Leases;
 use self::watches::Watches;

@@ -3,12 +3,12 @@
 
 use std::io::Cursor;
 
-use consensus_api::ClusterName;
 use quorate::admin::NewCluster;
 use quorate::backup::{restore_backup, write_backup};
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::machine::Snapshot;
 use quorate::{FileLog, Node, NodeId, Raft, StateMachine};
+use quorate_consensus_api::ClusterName;
 use tempfile::TempDir;
 
 use super::*;

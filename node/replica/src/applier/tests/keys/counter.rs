@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use consensus_api::internal::database::{
+use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use consensus_api::internal::{Cancellation, lock};
-use consensus_api::{
+use quorate_consensus_api::internal::{Cancellation, lock};
+use quorate_consensus_api::{
     ApplyContext, Failure, Index, LogTime, Raw, StateMachine, snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};

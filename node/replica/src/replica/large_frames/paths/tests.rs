@@ -1,6 +1,6 @@
 //! Tests of the stages of a path, with lost and late probes.
 
-use consensus_api::Lane;
+use quorate_consensus_api::Lane;
 
 use super::*;
 

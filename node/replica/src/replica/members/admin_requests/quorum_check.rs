@@ -15,8 +15,8 @@
 //!
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
-use consensus_api::quorum::majority;
-use consensus_api::{
+use quorate_consensus_api::quorum::majority;
+use quorate_consensus_api::{
     Engine, Generation, Index, Membership, NodeId, ProposalId, ReadId, Refusal, Time,
 };
 

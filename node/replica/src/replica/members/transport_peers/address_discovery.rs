@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus_api::{ConnectionState, Membership, NodeId, PeerConnection, Time};
+use quorate_consensus_api::{ConnectionState, Membership, NodeId, PeerConnection, Time};
 
 use crate::message::admin_request::without_stores;
 use crate::message::peer_message::PeerMessage;

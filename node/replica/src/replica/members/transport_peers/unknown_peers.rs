@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::{Index, Membership, NodeId, Time};
+use quorate_consensus_api::{Index, Membership, NodeId, Time};
 
 use crate::replica::context::Context;
 use crate::replica::members::transport_peers::TransportPeers;

@@ -5,7 +5,7 @@
 //! release proposes the lowest offer, so no member overrides the option. To *finalize* an upgrade,
 //! any member proposes the agreement regardless of the offers.
 
-use consensus_api::{Engine, Time};
+use quorate_consensus_api::{Engine, Time};
 
 use crate::cluster_version::ClusterVersion;
 use crate::origin::Origin;

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use consensus_api::{Batch, Index, Op, Time, WriteSeq};
+use quorate_consensus_api::{Batch, Index, Op, Time, WriteSeq};
 
 use super::{PendingBatch, Proposals};
 use crate::replica::requests::stage::{Stage, StageObserver};
@@ -171,7 +171,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::Bytes;
-    use consensus_api::{Entry, Generation, LogTime};
+    use quorate_consensus_api::{Entry, Generation, LogTime};
 
     use super::*;
     use crate::fixtures::{entry, identity};

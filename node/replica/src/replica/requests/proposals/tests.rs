@@ -1,6 +1,6 @@
 //! Tests of the ordering, retries and timeouts of proposals.
 
-use consensus_api::{EntryKind, NodeId};
+use quorate_consensus_api::{EntryKind, NodeId};
 
 use super::*;
 use crate::fixtures::identity;
