@@ -1,6 +1,6 @@
 //! [`change_member_engine`]: changes the engine in the data directory of a stopped node.
 //!
-//! `node/src/start/conversion.rs` explains why no acknowledged write is lost.
+//! `node/src/recovery/restore/conversion.rs` explains why no acknowledged write is lost.
 
 use std::path::{Path, PathBuf};
 

@@ -3,7 +3,7 @@
 
 pub use quorate_consensus_api::*;
 
-#[path = "../../../../consensus-api/src/poison.rs"]
+#[path = "../../../../support/lock/src/lib.rs"]
 mod poison;
 
 pub mod internal {
