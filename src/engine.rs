@@ -5,11 +5,15 @@
 
 #[doc(inline)]
 pub use quorate_consensus_api::{
-    After, Batch, Capabilities, CatchUp, DurableState, Effects, ElectionTimers, Engine, EngineName,
-    EngineStatus, Entry, EntryKind, EntryRange, Event, FlowLimits, Generation, InFlight,
-    Invariants, LeadershipTransfer, LogSummary, MembershipChange, Message, MessageError, Op,
-    Outcome, Outgoing, PeerProgress, Prng, ProposalId, ReadId, ReadQueue, ReadRound, Refusal, Sent,
-    Setup, SnapshotMark, Time, TrackedLog, TransferRequest, Window, Wire, WriteSeq, quorum, wire,
+    After, Batch, Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry,
+    EntryKind, EntryRange, Event, FlowLimits, Generation, Invariants, LogSummary, Message,
+    MessageError, Op, Outcome, Outgoing, PeerProgress, Prng, ProposalId, ReadId, Refusal, Sent,
+    Setup, SnapshotMark, Time, Wire, WriteSeq, quorum, wire,
+};
+#[doc(inline)]
+pub use quorate_engine::{
+    CatchUp, ElectionTimers, InFlight, LeadershipTransfer, MembershipChange, ReadQueue, ReadRound,
+    TrackedLog, TransferRequest, Window,
 };
 
 #[cfg(feature = "__engine")]

@@ -2,11 +2,11 @@
 
 #[cfg(feature = "client")]
 pub use quorate_client::internal::*;
-pub use quorate_consensus_api::internal::{program_name, set_program_name};
 pub use quorate_node::internal::{
     CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
     OpenBackupInternals, RecoveryInternals, ServiceSignature, approximate, byte_size, caught,
 };
+pub use quorate_text::{program_name, set_program_name};
 
 pub use crate::by_feature::{Features, SelectEngine};
 pub use crate::compiled::COMPILED_ENGINES;

@@ -201,7 +201,7 @@ pub mod transport;
 
 #[cfg(feature = "client")]
 #[doc(inline)]
-pub use ::client::{Client, ClientListener};
+pub use quorate_client::{Client, ClientListener};
 #[doc(inline)]
 pub use quorate_consensus_api::{
     ApplyContext, Error, NodeId, Queryable, StartError, StateMachine, snapshot_with_serde,

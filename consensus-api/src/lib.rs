@@ -69,18 +69,9 @@
 //! | storage | [`LogStorage`], [`SimpleLog`], [`SnapshotStorage`], [`GroupStorage`] |
 //! | networking | [`Transport`], [`Frame`], [`Lane`], [`Address`] |
 //! | health checks | [`health`] |
-//! | engines | [`Engine`], [`Event`], [`Effects`], [`Message`], [`Wire`], [`Invariants`] |
+//! | engines | [`Engine`], [`Event`], [`Effects`], [`Message`], [`Wire`], [`Invariants`], [`Prng`] |
 //!
-//! Engines with a leader can be built from these parts:
-//!
-//! | part | purpose |
-//! |---|---|
-//! | [`ElectionTimers`], [`Prng`] | randomized election timeouts |
-//! | [`TrackedLog`] | the log's summary and durable index |
-//! | [`Window`] | flow control for the entries in flight to a peer |
-//! | [`ReadQueue`] | read index and lease reads |
-//! | [`MembershipChange`], [`CatchUp`] | membership changes, in which new voters first catch up as learners |
-//! | [`LeadershipTransfer`], [`TransferRequest`] | leadership transfer |
+//! The crate `quorate-engine` has the parts from which an engine with a leader can be built.
 //!
 //! # Features
 //!
@@ -94,10 +85,8 @@
     clippy::disallowed_types
 )]
 
-mod dedup;
 mod encoding;
 mod engine;
-mod engine_support;
 mod error;
 mod explanation;
 pub mod health;
@@ -105,16 +94,9 @@ pub mod health;
 pub mod internal;
 mod log;
 mod membership;
-mod mutation;
-// Public only because its path is released. Import it from `internal`.
-mod options;
-mod poison;
 mod primitives;
-mod printable;
-mod program_name;
 pub mod quorum;
 pub mod record;
-mod retry;
 mod snapshot_macro;
 mod state_machine;
 mod storage;
@@ -135,17 +117,9 @@ pub use engine::{
     Capabilities, Engine, EngineStatus, FlowLimits, Message, MessageError, PeerProgress, Refusal,
     Role, Setup, Timing,
 };
-pub use engine_support::catch_up::CatchUp;
-pub use engine_support::election_timers::ElectionTimers;
-pub use engine_support::leadership_transfer::LeadershipTransfer;
-pub use engine_support::membership_change::MembershipChange;
-pub use engine_support::prng::Prng;
-pub use engine_support::read_queue::{ReadQueue, ReadRound};
-pub use engine_support::tracked_log::TrackedLog;
-pub use engine_support::transfer_request::TransferRequest;
-pub use engine_support::window::{InFlight, Window};
 pub use error::{
-    CorruptionRemedy, Error, GroupProblem, Incompatibility, StartError, StopCause, StorageError,
+    CorruptionRemedy, Error, GroupProblem, Incompatibility, OptionError, StartError, StopCause,
+    StorageError,
 };
 pub use log::batch::{Batch, HARD_STATE_BYTES_MAX, Op, SnapshotMark, WriteSeq};
 pub use log::change_position::{ChangeCursor, ChangePosition, ParsePositionError};
@@ -153,11 +127,11 @@ pub use log::entry::{Commands, Entry, EntryKind, ProposalId};
 pub use log::session::{SessionId, SessionOp};
 pub use log::summary::{LogSummary, Run};
 pub use membership::{Membership, MembershipError};
-pub use options::OptionError;
 pub use primitives::identity::{
     ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId,
 };
 pub use primitives::position::{ApplyContext, Generation, Index};
+pub use primitives::prng::Prng;
 pub use primitives::time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
 pub use record::RecordError;
 pub use state_machine::member::Member;

@@ -3,8 +3,9 @@
 //! Any two quorums of a configuration intersect. Every guarantee of this library depends on that
 //! property.
 
+use quorate_mutation::mutated;
+
 use crate::NodeId;
-use crate::mutation::mutated;
 
 /// Returns the size of a majority of `members`: more than half. For 0 members the result is 1,
 /// which can never be reached.

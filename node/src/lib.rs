@@ -60,14 +60,11 @@
 //!   bytes. See [`NodeConfig`].
 
 mod any_log;
-mod archive;
-mod backup;
 mod disk;
 mod driver;
 #[cfg(test)]
 mod fixtures;
 mod handle;
-mod history;
 mod host;
 #[doc(hidden)]
 pub mod internal;
@@ -79,9 +76,11 @@ mod outbox;
 mod pool;
 mod prefetch;
 mod readiness;
-mod replay;
+mod recovery;
 mod shared_memory_log;
 mod start;
+mod start_checks;
+mod starting_machine;
 #[cfg(all(test, target_os = "linux"))]
 #[allow(unreachable_pub, reason = "shared with other crates")]
 #[path = "../../tests/support/strace.rs"]
@@ -90,7 +89,6 @@ mod system_clock;
 mod timer;
 mod worker;
 
-pub use backup::{BackupError, BackupInfo};
 pub use disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,
     OnDisk, RowDigest,
@@ -113,14 +111,15 @@ pub use quorate_replica::{
     PlacementStatus, Problem, ReadLevel, Removal, SessionAnswer, SnapshotSource, Status,
     StoreRefusal, Upgrade,
 };
+pub use recovery::backup::write_backup::write_backup;
+pub use recovery::backup::{BackupError, BackupInfo};
+pub use recovery::restore::change_engine::change_engine;
+pub use recovery::restore::engine_kind::EngineKind;
+pub use recovery::restore::restore_backup::{OpenBackup, restore_backup};
+pub use recovery::restore::unsafe_recovery::{NewCluster, UnsafeRecovery};
 pub use shared_memory_log::SharedMemoryLog;
 pub use start::builder::{Builder, NoStorage, NoTransport};
-pub use start::change_engine::change_engine;
 pub use start::choice::Choice;
-pub use start::engine_kind::EngineKind;
 pub use start::group_builder::GroupBuilder;
 pub use start::host_builder::HostBuilder;
-pub use start::restore_backup::{OpenBackup, restore_backup};
-pub use start::unsafe_recovery::{NewCluster, UnsafeRecovery};
-pub use start::write_backup::write_backup;
 pub use system_clock::SystemClock;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent,
 };
+use quorate_lock::lock;
 
 /// An in-process network that creates a [`LocalTransport`] for each node. Nodes may join, stop and
 /// restart.

@@ -10,11 +10,11 @@ use std::task::{Context, Poll, Waker};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     Batch, Entry, Identity, Index, LogReader, LogStorage, LogSummary, Op, Recovered, SnapshotMark,
     SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError, StoreId, WriteSeq,
 };
+use quorate_lock::lock;
 
 /// A log and its snapshots in memory. Writes count as durable at once, and are lost when the
 /// process ends.

@@ -13,10 +13,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use quorate_consensus_api::internal::Backoff;
 use quorate_consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
 use quorate_replica::internal::{OutboxReport, log_field};
 use quorate_replica::{ReadLevel, Status};
+use quorate_retry::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::handle::Node;

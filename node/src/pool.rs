@@ -8,7 +8,7 @@ use std::sync::{Arc, Condvar, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::{ignore_poison, lock};
+use quorate_lock::{ignore_poison, lock};
 use quorate_replica::internal::caught;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

@@ -8,14 +8,14 @@ use quorate_replica::Applier;
 use quorate_replica::internal::{AnyApplier, AnyMachine};
 
 /// A state machine of any type that has no applier yet.
-pub(super) trait StartingMachine: AnyMachine {
+pub(crate) trait StartingMachine: AnyMachine {
     /// Calls [`Applier::open`].
     fn open(self: Box<Self>, members: Membership) -> Result<Box<dyn OpenedMachine>, Failure>;
 }
 
 /// An applier that can give its state machine back. A deferred replay needs that, because the node
 /// then opens the state machine again.
-pub(super) trait OpenedMachine {
+pub(crate) trait OpenedMachine {
     fn applier(&mut self) -> &mut AnyApplier;
 
     fn into_applier(self: Box<Self>) -> Box<AnyApplier>;

@@ -1,8 +1,9 @@
 //! [`Acceptor`]: the durable promise. The accepted values are in the log.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{Effects, Generation, NodeId, Op, Time, TrackedLog, Wire, WriteSeq};
+use quorate_consensus_api::{Effects, Generation, NodeId, Op, Time, Wire, WriteSeq};
+use quorate_engine::TrackedLog;
+use quorate_mutation::mutated;
 
 use crate::quorum_config::QuorumConfig;
 

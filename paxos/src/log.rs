@@ -3,8 +3,9 @@
 //! a range of consecutive slots with the same ballot.
 
 use quorate_consensus_api::{
-    Effects, Entry, EntryKind, Generation, Index, Membership, Op, Run, Time, TrackedLog, WriteSeq,
+    Effects, Entry, EntryKind, Generation, Index, Membership, Op, Run, Time, WriteSeq,
 };
+use quorate_engine::TrackedLog;
 
 /// A log whose entries were accepted at ballots.
 pub(crate) trait Ballots {

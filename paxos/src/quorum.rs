@@ -4,10 +4,9 @@ use std::fmt;
 use std::num::NonZeroU16;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{
-    Membership, MembershipChange, MessageError, NodeId, OptionError, Refusal, Wire, quorum,
-};
+use quorate_consensus_api::{Membership, MessageError, NodeId, OptionError, Refusal, Wire, quorum};
+use quorate_engine::MembershipChange;
+use quorate_mutation::mutated;
 
 const QUORUMS_DISJOINT: &str =
     "quorums of the configured sizes would not intersect among so many voters";

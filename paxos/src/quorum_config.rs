@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Membership, NodeId, wire};
+use quorate_mutation::mutated;
 
 use crate::quorum::Quorums;
 

@@ -17,10 +17,11 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    Effects, Membership, MembershipChange, MembershipError, NodeId, ProposalId, Refusal, StoreId,
+    Effects, Membership, MembershipError, NodeId, ProposalId, Refusal, StoreId,
 };
+use quorate_engine::MembershipChange;
+use quorate_mutation::mutated;
 
 use crate::Message;
 use crate::raft::{Raft, State};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::options;
+use quorate_options::options;
 
 options! {
     /// The Raft-specific configuration. Settings that all engines share, such as timeouts, belong

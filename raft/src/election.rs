@@ -3,11 +3,9 @@
 //!
 //! A *generation* is a term together with its leader.
 
-use quorate_consensus_api::internal::HeartbeatTimer;
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{
-    After, Effects, Entry, Generation, Index, NodeId, ReadQueue, ReadRound, WriteSeq,
-};
+use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId, WriteSeq};
+use quorate_engine::{HeartbeatTimer, ReadQueue, ReadRound};
+use quorate_mutation::mutated;
 
 use crate::log::RaftLog as _;
 use crate::progress::Peer;

@@ -3,10 +3,11 @@
 //!
 //! A *generation* is a term together with its leader.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op, ReadRound,
+    After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op,
 };
+use quorate_engine::ReadRound;
+use quorate_mutation::mutated;
 
 use crate::log::RaftLog as _;
 use crate::raft::Raft;

@@ -4,9 +4,8 @@
 //! A *generation* is a term together with its leader. The *watermark* is the commit index that was
 //! written to disk.
 
-use quorate_consensus_api::{
-    Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog,
-};
+use quorate_consensus_api::{Engine, Generation, Index, Invariants, Membership, NodeId};
+use quorate_engine::{ReadQueue, TrackedLog};
 
 use crate::log::RaftLog as _;
 use crate::membership;

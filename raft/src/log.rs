@@ -3,7 +3,8 @@
 //! A *generation* is a term together with its leader. A *run* is a range of consecutive entries
 //! with the same generation.
 
-use quorate_consensus_api::{Effects, Entry, Generation, Index, Op, Run, Time, TrackedLog};
+use quorate_consensus_api::{Effects, Entry, Generation, Index, Op, Run, Time};
+use quorate_engine::TrackedLog;
 
 use crate::{Message, Term};
 

@@ -5,11 +5,12 @@
 
 use std::cmp::Reverse;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, ProposalId,
-    TrackedLog, UnhashedTime,
+    UnhashedTime,
 };
+use quorate_engine::TrackedLog;
+use quorate_mutation::mutated;
 
 use crate::Message;
 use crate::log::RaftLog as _;

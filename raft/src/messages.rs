@@ -7,8 +7,9 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{
-    DurableState, Generation, Index, Lane, MessageError, NodeId, ReadRound, Wire, wire,
+    DurableState, Generation, Index, Lane, MessageError, NodeId, Wire, wire,
 };
+use quorate_engine::ReadRound;
 
 use crate::election::Candidacy;
 

@@ -4,9 +4,8 @@
 //! two hosts (processes with many consensus groups) that replaces the heartbeats of their idle, or
 //! *quiescent*, groups.
 
-use quorate_consensus_api::{
-    FlowLimits, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, UnhashedTime, Window,
-};
+use quorate_consensus_api::{FlowLimits, Index, NodeId, PeerProgress, StoreId, Time, UnhashedTime};
+use quorate_engine::{ReadRound, Window};
 
 /// The leader's replication progress for another member, like `Progress` in etcd. The
 /// [`ProgressState`] changes as follows:

@@ -6,8 +6,8 @@
 //! A *host* is a process that runs replicas of many *groups*, each with its own log. A *host
 //! heartbeat* is one message between two hosts that stands for all their idle groups.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{NodeId, Time, UnhashedTime};
+use quorate_mutation::mutated;
 
 use crate::Message;
 use crate::progress::Peer;

@@ -7,14 +7,15 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::HeartbeatTimer;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
-    Event, FlowLimits, Generation, Index, LeadershipTransfer, LogSummary, Membership,
-    MembershipChange, NodeId, Op, PeerProgress, ReadQueue, Role, Setup, StartError, Time,
-    TrackedLog, UnhashedTime,
+    Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event,
+    FlowLimits, Generation, Index, LogSummary, Membership, NodeId, Op, PeerProgress, Role, Setup,
+    StartError, Time, UnhashedTime,
 };
+use quorate_engine::{
+    ElectionTimers, HeartbeatTimer, LeadershipTransfer, MembershipChange, ReadQueue, TrackedLog,
+};
+use quorate_mutation::mutated;
 
 use crate::config::RaftConfig;
 use crate::election::Tally;

@@ -1,7 +1,8 @@
 //! Linearizable reads without a log write: read index and leader lease (thesis, section 6.4).
 
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{Effects, Index, ReadId, ReadRound, Refusal};
+use quorate_consensus_api::{Effects, Index, ReadId, Refusal};
+use quorate_engine::ReadRound;
+use quorate_mutation::mutated;
 
 use crate::Message;
 use crate::raft::{Raft, State};

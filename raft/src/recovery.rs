@@ -3,11 +3,9 @@
 //! A *generation* is a term together with its leader. The *watermark* is the commit index that was
 //! written to disk.
 
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{
-    ElectionTimers, LeadershipTransfer, LogSummary, MembershipChange, NodeId, Setup, StartError,
-    TrackedLog,
-};
+use quorate_consensus_api::{LogSummary, NodeId, Setup, StartError};
+use quorate_engine::{ElectionTimers, LeadershipTransfer, MembershipChange, TrackedLog};
+use quorate_mutation::mutated;
 
 use crate::config::RaftConfig;
 use crate::hard_state::HardState;

@@ -4,11 +4,12 @@
 //! A *generation* is a term together with its leader. A *read round* is a number that followers
 //! echo to confirm the leadership for pending reads.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    After, Effects, Entry, EntryKind, EntryRange, Generation, Index, NodeId, Outcome, ReadRound,
-    Refusal, Sent, Time, TrackedLog, UnhashedTime,
+    After, Effects, Entry, EntryKind, EntryRange, Generation, Index, NodeId, Outcome, Refusal,
+    Sent, Time, UnhashedTime,
 };
+use quorate_engine::{ReadRound, TrackedLog};
+use quorate_mutation::mutated;
 
 use crate::log::RaftLog as _;
 use crate::progress::{Peer, ProgressState};

@@ -3,8 +3,9 @@
 //!
 //! A snapshot's *mark* is the index, term and membership of the last entry that it covers.
 
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{After, Effects, Index, NodeId, Op, ReadRound, SnapshotMark};
+use quorate_consensus_api::{After, Effects, Index, NodeId, Op, SnapshotMark};
+use quorate_engine::ReadRound;
+use quorate_mutation::mutated;
 
 use crate::log::RaftLog as _;
 use crate::progress::ProgressState;

@@ -8,8 +8,9 @@
 //! `Raft::transfer` holds the state of the transfer. Each call of `mutated` guards a deliberate bug
 //! that only mutation tests enable.
 
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{After, Effects, NodeId, ProposalId, Refusal, TransferRequest};
+use quorate_consensus_api::{After, Effects, NodeId, ProposalId, Refusal};
+use quorate_engine::TransferRequest;
+use quorate_mutation::mutated;
 
 use crate::election::Candidacy;
 use crate::progress::Peer;

@@ -4,12 +4,12 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{Index, Membership, NodeId, StartError};
 use quorate_node::EngineKind;
 use quorate_node::internal::{ClusterContinuation, Conversion, unused_conversion};
 use quorate_storage_file::internal::LogReplacement;
 use quorate_storage_file::{FileLog, StoppedLog};
+use quorate_text::program_name;
 
 use crate::offline::destination::names_in;
 use crate::offline::error::OfflineError;

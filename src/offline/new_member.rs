@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use quorate_consensus_api::NodeId;
-use quorate_consensus_api::internal::program_name;
 use quorate_node::{EngineKind, NewCluster};
+use quorate_text::program_name;
 
 /// An initial member of a new cluster, and the directory for its log.
 #[derive(Clone, PartialEq, Eq, Debug)]

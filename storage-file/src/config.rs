@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{StoreId, options};
+use quorate_consensus_api::StoreId;
+use quorate_options::options;
 
 options! {
     /// Configuration of a [`FileLog`](crate::FileLog) or a [`SharedFileLog`](crate::SharedFileLog).

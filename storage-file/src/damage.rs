@@ -10,9 +10,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{GroupId, Index, Repair, StorageError};
+use quorate_lock::lock;
+use quorate_text::program_name;
 use rustix::io::Errno;
 
 use crate::format::operation::LogId;

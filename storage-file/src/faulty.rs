@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::disk::{File, Folder, Lock, Volume};
 

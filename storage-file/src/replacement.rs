@@ -17,9 +17,9 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use quorate_consensus_api::StorageError;
-use quorate_consensus_api::internal::program_name;
 use quorate_durable::Access;
 use quorate_durable::internal::LockedFile;
+use quorate_text::program_name;
 
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};

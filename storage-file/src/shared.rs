@@ -9,8 +9,9 @@ use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::internal::{DirectoryUsage, lock};
+use quorate_consensus_api::internal::DirectoryUsage;
 use quorate_consensus_api::{DiskSpace, GroupId, StorageError, WriteSeq};
+use quorate_lock::lock;
 
 use crate::damage::Damage;
 use crate::format::operation::{LogId, Seed};

@@ -5,20 +5,19 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fs, io};
 
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{
     Batch, GroupId, Identity, LogStorage, NodeId, Recovered, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
 };
+use quorate_text::program_name;
 
 use crate::config::FileLogConfig;
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::error::NO_GROUP;
-use crate::format::copy_guard;
 use crate::format::identity::{self, Owner};
 use crate::format::operation::LogId;
-use crate::format::segment;
 use crate::format::stop_file::{SUBDIRECTORY, StopFile};
+use crate::format::{copy_guard, segment};
 use crate::log::FileLog;
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};

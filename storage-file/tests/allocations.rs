@@ -11,8 +11,8 @@ use std::alloc::System;
 use std::path::Path;
 use std::sync::Mutex;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Batch, LogStorage, WriteSeq};
+use quorate_lock::lock;
 use quorate_storage_file::{FileLog, FileLogConfig};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, Stats, StatsAlloc};
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 /// A value that the simulator shares with the tasks of its processes. All tasks run in one thread,
 /// but they must be `Send`.

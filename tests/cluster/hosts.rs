@@ -16,9 +16,9 @@ use quorate::machine::Index;
 use quorate::storage::GroupStorage;
 use quorate::transport::{ConnectionState, Transport};
 use quorate::{Error, FileLog, Host, Node, NodeConfig, ReadLevel, StartError};
-use tests::sum::{Sum, read_sum};
-use tests::wait::eventually;
-use tests::{ClusterSetup, lone_node, short_segments};
+use quorate_tests::sum::{Sum, read_sum};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, lone_node, short_segments};
 
 const IDS: [u64; 3] = [1, 2, 3];
 

@@ -31,10 +31,10 @@ use services::{
 use state_machines::{machines, placement};
 
 fn run(test: impl AsyncFnOnce()) {
-    tests::in_time(180, test());
+    quorate_tests::in_time(180, test());
 }
 
-tests::on_every_engine! { tests::mount:
+quorate_tests::on_every_engine! { quorate_tests::mount:
     full_disk {
         full_disk_refuses_writes_until_space_is_freed,
         full_disk_on_follower_does_not_stop_cluster,

@@ -10,10 +10,10 @@ use quorate::registers::{Change, RegisterError, Registers, RegistersConfig};
 use quorate::storage::StorageError;
 use quorate::transport::SystemClock;
 use quorate::{FileLog, StartError};
-use tests::TcpNetwork;
-use tests::faulty_log::{DiskFaults, FaultyLog};
-use tests::wait::eventually;
-use tests::{virtual_clock::VirtualClock, watched::Watched};
+use quorate_tests::TcpNetwork;
+use quorate_tests::faulty_log::{DiskFaults, FaultyLog};
+use quorate_tests::wait::eventually;
+use quorate_tests::{virtual_clock::VirtualClock, watched::Watched};
 
 async fn start(
     network: &LocalNetwork,

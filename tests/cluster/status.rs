@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate::engine::Engine;
 use quorate::{NodeConfig, Status};
-use tests::lone_node;
+use quorate_tests::lone_node;
 use tokio::time::timeout;
 
 use crate::harness::ledger::{Ledger, in_memory, leader, number};

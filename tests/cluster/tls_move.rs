@@ -5,14 +5,14 @@ use quorate::health::ProblemKind;
 use quorate::runtime::ClusterName;
 use quorate::transport::Tls;
 use quorate::{Node, NodeId, Tcp};
-use tests::authority::Authority;
-use tests::sum::{Sum, read_sum};
-use tests::wait::eventually;
-use tests::{ClusterSetup, TcpNetwork};
+use quorate_tests::authority::Authority;
+use quorate_tests::sum::{Sum, read_sum};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, TcpNetwork};
 
 const IDS: [u64; 3] = [1, 2, 3];
 
-tests::on_every_engine! { tests::each: hosts_move_to_tls_one_at_a_time }
+quorate_tests::on_every_engine! { quorate_tests::each: hosts_move_to_tls_one_at_a_time }
 
 fn hosts_move_to_tls_one_at_a_time<E: Engine>() {
     super::run(move_hosts::<E>);

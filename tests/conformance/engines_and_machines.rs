@@ -7,7 +7,7 @@ use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 use quorate_testkit::conformance;
 use serde::{Deserialize, Serialize};
 
-use tests::sum::Sum;
+use quorate_tests::sum::Sum;
 
 macro_rules! engine {
     ($name:ident, $engine:ty) => {
@@ -21,7 +21,7 @@ macro_rules! engine {
     };
 }
 
-tests::on_every_engine!(engine);
+quorate_tests::on_every_engine!(engine);
 
 fn commands() -> Vec<u64> {
     (0..20).collect()

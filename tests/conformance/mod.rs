@@ -16,8 +16,8 @@ use quorate::transport::{Frame, Incoming, Lane, Secret};
 use quorate::{FileLog, NodeId, Tcp};
 use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 use quorate_testkit::conformance;
-use tests::duplex_network::DuplexNetwork;
-use tests::watched::Watched;
+use quorate_tests::duplex_network::DuplexNetwork;
+use quorate_tests::watched::Watched;
 
 /// A small segment size, so that a short test spans many segments.
 const SEGMENT_BYTES: u64 = 16 << 10;
@@ -133,7 +133,7 @@ async fn tcp_on_in_memory_streams() {
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn tcp_with_tls() {
-    let authority = tests::authority::Authority::default();
+    let authority = quorate_tests::authority::Authority::default();
     let certificate = |node: NodeId| {
         let names = ["conformance", "another"].map(|cluster| {
             let cluster = quorate::runtime::ClusterName::new(cluster).expect("a short name");

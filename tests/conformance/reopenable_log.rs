@@ -11,7 +11,7 @@ use quorate::local::{MemoryLog, MemoryReader};
 use quorate::machine::Index;
 use quorate::runtime::StoreId;
 use quorate::storage::{Identity, LogReader, LogStorage, Recovered, SnapshotStorage, StorageError};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::conformance::broken::snapshots::{SnapshotFlaw, StoredSnapshots};
 

@@ -2,7 +2,7 @@
 //! timers or a database.
 
 use quorate_testkit::conformance::{self, disk_state_machine, state_machine};
-use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
+use quorate_tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
 use crate::conformance::counters::{Counters, Defect};
 

@@ -34,6 +34,6 @@ fn writes_on_healthy_hosts_succeed_in_time<E: Engine>() {
     assert!(is_covered || requested_seeds().is_some(), "{marks:?}");
 }
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     writes_on_healthy_hosts_succeed_in_time,
 }

@@ -79,7 +79,7 @@ fn same_seed_gives_same_result<E: Engine>() {
     assert_eq!(run_seed::<E>(1).unwrap(), run_seed::<E>(1).unwrap());
 }
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     properties_in_small_sample_hold,
     same_seed_gives_same_result,
     #[ignore = "takes long"] properties_in_sample_with_every_fault_hold,

@@ -7,9 +7,9 @@
 macro_rules! with_leaders {
     ($($tests:tt)+) => {
         #[cfg(feature = "raft")]
-        tests::each!(raft, quorate::Raft, $($tests)+);
+        quorate_tests::each!(raft, quorate::Raft, $($tests)+);
         #[cfg(feature = "multi-paxos")]
-        tests::each!(multi_paxos, quorate::MultiPaxos, $($tests)+);
+        quorate_tests::each!(multi_paxos, quorate::MultiPaxos, $($tests)+);
     };
 }
 

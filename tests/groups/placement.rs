@@ -10,7 +10,7 @@ use quorate::host::Host;
 use quorate::runtime::{MoveReason, Node, PlacementReason, PlacementStatus, Role};
 use quorate::{NodeConfig, NodeId};
 use quorate_testkit::hosts::{Boot, BootError, Setup, Simulation};
-use tests::sum::Sum;
+use quorate_tests::sum::Sum;
 
 use crate::files::Files;
 

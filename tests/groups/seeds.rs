@@ -138,7 +138,7 @@ fn same_seed_gives_same_report<E: Engine>() {
     }
 }
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     all_properties_hold,
     same_seed_gives_same_report,
     #[ignore = "takes long"] large_sample_covers_replica_replacement,

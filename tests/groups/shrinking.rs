@@ -169,7 +169,7 @@ fn recording_passing_run_is_complete_and_changes_nothing() {
 #[test]
 fn page_failing_run_opens_at_the_violation() {
     let Some(mut browser) =
-        tests::browser::Browser::start("page_failing_run_opens_at_the_violation")
+        quorate_tests::browser::Browser::start("page_failing_run_opens_at_the_violation")
     else {
         return;
     };

@@ -16,9 +16,9 @@ use quorate::{
     ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine,
     snapshot_with_serde,
 };
-use tests::ClusterSetup;
-use tests::selected::Selected;
-use tests::wait::eventually;
+use quorate_tests::ClusterSetup;
+use quorate_tests::selected::Selected;
+use quorate_tests::wait::eventually;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -349,7 +349,7 @@ async fn vanished_clients_release_their_memory<E: Engine>() {
     }
 }
 
-tests::on_every_engine! { tests::each: async
+quorate_tests::on_every_engine! { quorate_tests::each: async
     requests_without_majority_stay_within_budget,
     unread_responses_stay_within_budget,
     large_responses_of_one_entry_stay_within_budget,

@@ -20,8 +20,8 @@ use quorate::backup::restore_backup;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Raw, Snapshot};
 use quorate::{ApplyContext, FileLog, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate_tests::ClusterSetup;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
-use tests::ClusterSetup;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::sync::Mutex;
@@ -278,4 +278,4 @@ macro_rules! on_engine {
     };
 }
 
-tests::on_every_engine!(on_engine);
+quorate_tests::on_every_engine!(on_engine);

@@ -10,9 +10,9 @@ use quorate::engine::Engine;
 use quorate::{FileLog, Node, NodeId};
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
-use tests::proxy::{Fault, Wire};
-use tests::wait::Wait;
-use tests::{ClusterSetup, TcpNetwork, TestCluster, short_segments};
+use quorate_tests::proxy::{Fault, Wire};
+use quorate_tests::wait::Wait;
+use quorate_tests::{ClusterSetup, TcpNetwork, TestCluster, short_segments};
 
 use crate::{
     BUDGETS_BYTES, CONSTANT_BYTES, MIB, SERIAL, Weight, allocated_bytes, assert_within, config,
@@ -145,7 +145,7 @@ async fn cluster_with_hung_peer_disk_stays_within_budgets<E: Engine>() {
     cluster.stop().await;
 }
 
-tests::on_every_engine! { tests::each: async
+quorate_tests::on_every_engine! { quorate_tests::each: async
     cluster_with_stalled_peer_stays_within_budgets,
     cluster_with_hung_peer_disk_stays_within_budgets,
 }

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, ReadLevel};
-use tests::ClusterSetup;
+use quorate_tests::ClusterSetup;
 use tokio::sync::oneshot;
 
 use crate::{MIB, SERIAL, Weight, allocated_bytes, assert_within, config};
@@ -43,6 +43,6 @@ async fn timed_out_reads_behind_blocked_machine_are_freed<E: Engine>() {
     node.shutdown().await;
 }
 
-tests::on_every_engine! { tests::each: async
+quorate_tests::on_every_engine! { quorate_tests::each: async
     timed_out_reads_behind_blocked_machine_are_freed,
 }

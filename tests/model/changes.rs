@@ -78,7 +78,7 @@ fn members_that_missed_a_change_keep_invariants() {
 
 #[cfg(feature = "__mutations")]
 mod seeded {
-    use quorate_consensus_api::internal::mutation::mutate;
+    use quorate_mutation::mutate;
     use quorate_testkit::workbench::{Search, search};
 
     use super::{Bounds, bounds, with_lagging_members, with_read};

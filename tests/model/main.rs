@@ -94,7 +94,7 @@ fn proposal_with_rival_and_crash_keeps_invariants<E: Engine>() {
     );
 }
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     concurrent_elections_keep_invariants,
     proposal_with_rival_and_crash_keeps_invariants,
 }

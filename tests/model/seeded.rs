@@ -2,7 +2,7 @@
 
 use quorate::config::RaftConfig;
 use quorate::{NodeId, Raft};
-use quorate_consensus_api::internal::mutation::mutate;
+use quorate_mutation::mutate;
 use quorate_testkit::workbench::{Search, Workbench, search};
 
 use crate::{bounds, led};

@@ -3,7 +3,7 @@
 
 use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
-use quorate_consensus_api::internal::mutation::mutate;
+use quorate_mutation::mutate;
 use quorate_testkit::checkers::CHECKERS;
 use quorate_testkit::simulator::{Plan, Run};
 

@@ -4,7 +4,7 @@
 use quorate::config::RaftConfig;
 use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
-use quorate_consensus_api::internal::mutation::mutate;
+use quorate_mutation::mutate;
 use quorate_testkit::groups::{self, Property};
 use quorate_testkit::simulator::{DEGRADED_CASES, Plan, Run};
 

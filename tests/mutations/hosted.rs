@@ -7,7 +7,7 @@ pub(crate) mod files;
 mod options;
 
 use quorate::Raft;
-use quorate_consensus_api::internal::mutation::mutate;
+use quorate_mutation::mutate;
 use quorate_testkit::groups::{Failed, Plan, Property, run};
 
 /// Each property, with a seeded bug that violates it. No seeded bug violates only `Deadlines`;

@@ -2,7 +2,7 @@
 //! properties are disabled.
 
 use quorate::Raft;
-use quorate_consensus_api::internal::mutation::mutate;
+use quorate_mutation::mutate;
 use quorate_testkit::incarnations::{Failed, Plan, Property, run};
 
 use crate::hosted::files::Files;

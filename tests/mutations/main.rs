@@ -60,7 +60,7 @@ fn simulator_detects_sample_of_seeded_bugs() {
 
 #[test]
 fn catalogue_matches_code() {
-    let root = tests::root();
+    let root = quorate_tests::root();
     let mut in_code = BTreeSet::new();
     for directory in [
         "consensus-api",

@@ -2,7 +2,7 @@
 //! its files.
 
 use quorate::Raft;
-use quorate_consensus_api::internal::mutation::mutate;
+use quorate_mutation::mutate;
 use quorate_testkit::simulator::{Faults, Plan, Run};
 
 #[path = "../simulation/files.rs"]

@@ -2,7 +2,7 @@
 //! change streams.
 
 use quorate::Raft;
-use quorate_consensus_api::internal::mutation::mutate;
+use quorate_mutation::mutate;
 
 use crate::catalogue::OF_SERVICES;
 use crate::programs::on_disk;

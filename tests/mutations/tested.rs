@@ -106,7 +106,10 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
 fn cargo_test(suite: &[&str], mutation: Option<&str>) -> Command {
     let cargo = || {
         let mut command = Command::new(env!("CARGO"));
-        command.arg("test").args(suite).current_dir(tests::root());
+        command
+            .arg("test")
+            .args(suite)
+            .current_dir(quorate_tests::root());
         command
     };
     let built = cargo().arg("--no-run").output().expect("cargo runs");

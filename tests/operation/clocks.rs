@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use quorate::transport::{Clock, SystemClock};
 use quorate::{ApplyContext, Node, NodeConfig, StateMachine};
-use tests::ClusterSetup;
-use tests::engines::Needs;
-use tests::selected::{self, Selected};
-use tests::skewed_clock::SkewedClock;
-use tests::wait::Wait;
+use quorate_tests::ClusterSetup;
+use quorate_tests::engines::Needs;
+use quorate_tests::selected::{self, Selected};
+use quorate_tests::skewed_clock::SkewedClock;
+use quorate_tests::wait::Wait;
 
 /// A state machine that responds with the log time of each command.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]

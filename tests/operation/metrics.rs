@@ -12,8 +12,8 @@ use metrics::{
     set_default_local_recorder,
 };
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
-use tests::{ClusterSetup, lone_node, selected};
-use tests::{
+use quorate_tests::{ClusterSetup, lone_node, selected};
+use quorate_tests::{
     stop,
     sum::Sum,
     virtual_clock::{VirtualClock, inline_config},
@@ -23,7 +23,7 @@ use tokio::time::sleep;
 /// Returns the metric names in `docs/metrics.md`: those that an exporter always has, and those
 /// that depend on the node's parts.
 fn documented() -> [BTreeSet<String>; 2] {
-    let page = fs::read_to_string(tests::root().join("docs/metrics.md")).unwrap();
+    let page = fs::read_to_string(quorate_tests::root().join("docs/metrics.md")).unwrap();
     let section = page
         .split("\n## ")
         .find(|section| section.starts_with("Metrics\n"))

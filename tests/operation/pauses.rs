@@ -11,12 +11,12 @@ use quorate::engine::Time;
 use quorate::health::ProblemKind;
 use quorate::machine::LogTime;
 use quorate::transport::{Clock, Timer};
-use tests::ClusterSetup;
-use tests::links::Links;
-use tests::selected::Selected;
-use tests::sum::Sum;
-use tests::virtual_clock::{VirtualClock, inline_config};
-use tests::wait::eventually;
+use quorate_tests::ClusterSetup;
+use quorate_tests::links::Links;
+use quorate_tests::selected::Selected;
+use quorate_tests::sum::Sum;
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::wait::eventually;
 use tokio::time::sleep;
 
 /// The length of a pause, which is three times `clock_ahead_max`.

@@ -9,9 +9,9 @@ use quorate::engine::Engine;
 use quorate::health::{Problem, ProblemKind};
 use quorate::machine::{Failure, Snapshot};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine};
-use tests::selected::Selected;
-use tests::wait::eventually;
-use tests::{ClusterSetup, TestCluster};
+use quorate_tests::selected::Selected;
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, TestCluster};
 
 /// A call into the state machine.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -163,7 +163,7 @@ async fn checkpoint_that_hangs_is_a_problem_until_it_ends() {
     use std::sync::atomic::Ordering::SeqCst;
 
     use quorate::disk::OnDisk;
-    use tests::jobs::{Command, DiskJobs, Probe};
+    use quorate_tests::jobs::{Command, DiskJobs, Probe};
 
     let setup = ClusterSetup::<Selected>::new("stalls", [1])
         .config(short_logs().apply_bytes_max(1))
@@ -211,6 +211,6 @@ async fn apply_that_hangs_in_hosted_group_is_apply_lag_of_its_member<E: Engine>(
     assert_apply_lag_names_its_member(&nodes, &machines).await;
 }
 
-tests::on_every_engine! { tests::each: async
+quorate_tests::on_every_engine! { quorate_tests::each: async
     apply_that_hangs_in_hosted_group_is_apply_lag_of_its_member,
 }

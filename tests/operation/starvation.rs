@@ -9,17 +9,18 @@ use futures::future::{BoxFuture, join, join_all, try_join_all};
 use quorate::runtime::EngineChoice;
 use quorate::{Node, NodeConfig, ReadLevel, StateMachine};
 use quorate_node::internal::NodeInternals;
-use tests::jobs::{Command, Jobs};
-use tests::links::Links;
-use tests::selected::Selected;
-use tests::sum::Sum;
-use tests::virtual_clock::{VirtualClock, inline_config};
-use tests::wait::eventually;
-use tests::{ClusterSetup, NodeBuilder};
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::links::Links;
+use quorate_tests::selected::Selected;
+use quorate_tests::sum::Sum;
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, NodeBuilder};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;
 
-type Builder<S, E> = NodeBuilder<S, E, quorate::local::MemoryLog, tests::links::LinkedTransport>;
+type Builder<S, E> =
+    NodeBuilder<S, E, quorate::local::MemoryLog, quorate_tests::links::LinkedTransport>;
 
 /// Returns options with a request budget of seven small commands, and an entry for each command.
 fn config() -> NodeConfig {

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use quorate::Node;
 use quorate::health::{Health, ProblemKind};
-use tests::ClusterSetup;
-use tests::links::Links;
-use tests::selected::{self, Selected};
-use tests::sum::Sum;
-use tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::ClusterSetup;
+use quorate_tests::links::Links;
+use quorate_tests::selected::{self, Selected};
+use quorate_tests::sum::Sum;
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
 use tokio::time::sleep;
 
 /// Time in which every election that is possible has ended.

@@ -3,13 +3,13 @@
 use std::process::Command;
 
 use quorate::engine::Engine;
-use tests::programs;
+use quorate_tests::programs;
 
 /// Runs an example to completion, and returns its standard output.
 fn stdout_of(example: &str) -> String {
     let program = programs::example(example);
     let output = Command::new(program)
-        .current_dir(tests::root())
+        .current_dir(quorate_tests::root())
         .output()
         .expect("the example runs");
     assert!(
@@ -55,8 +55,8 @@ fn registers_with_killed_process_count_to_31() {
 #[cfg(all(feature = "tcp", feature = "file", feature = "client"))]
 #[test]
 fn key_value_with_killed_node_keeps_serving() {
-    use tests::ports::free_ports;
-    use tests::process::Process;
+    use quorate_tests::ports::free_ports;
+    use quorate_tests::process::Process;
 
     let program = programs::example("key_value");
     let directory = tempfile::tempdir().expect("a temporary directory");

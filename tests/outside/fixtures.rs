@@ -13,7 +13,7 @@ fn cargo(package: &str, arguments: &[&str]) -> Output {
         .expect("the lock file can be created");
     lock_file.lock().expect("the file can be locked");
     fs::copy(
-        tests::root().join("Cargo.lock"),
+        quorate_tests::root().join("Cargo.lock"),
         directory.join("Cargo.lock"),
     )
     .expect("the lock file can be copied");
@@ -32,7 +32,7 @@ fn cargo(package: &str, arguments: &[&str]) -> Output {
 }
 
 fn fixture(package: &str) -> PathBuf {
-    tests::root().join("tests/fixtures").join(package)
+    quorate_tests::root().join("tests/fixtures").join(package)
 }
 
 #[test]

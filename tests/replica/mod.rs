@@ -29,7 +29,7 @@ fn run(test: fn()) {
     test();
 }
 
-tests::on_every_engine! { tests::mount:
+quorate_tests::on_every_engine! { quorate_tests::mount:
     addresses {
         new_node_requests_addresses_from_connected_member,
         announced_address_change_is_not_reverted,

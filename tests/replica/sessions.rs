@@ -7,7 +7,7 @@ use quorate::engine::{Engine, Time};
 use quorate::machine::{Index, LogTime};
 use quorate::storage::SessionOp;
 use quorate_node::low_level::{Applier, ApplyWork};
-use tests::sum::Sum;
+use quorate_tests::sum::Sum;
 
 use crate::replica::stepped::SteppedReplica;
 use crate::replica::stepped::member;

@@ -220,7 +220,7 @@ fn healthy_cluster_has_no_unknown_outcome<E: Engine>() {
     }
 }
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     #[ignore = "takes long"] sample,
     #[ignore = "takes long"] same_seed_gives_same_trace,
     #[ignore = "takes long"] node_after_long_downtime_restores_snapshot,

@@ -4,8 +4,8 @@ use quorate::Raft;
 use quorate_consensus_api::NodeId;
 use quorate_testkit::recording::{Event, Kind, Recording};
 use quorate_testkit::simulator::{Plan, Run};
+use quorate_tests::browser::Browser;
 use serde_json::{Value, json};
-use tests::browser::Browser;
 
 fn recorded(seed: u64, events_max: usize) -> (Run, quorate_testkit::simulator::Report) {
     let plan = Plan {

@@ -13,7 +13,7 @@ use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateM
 use quorate::machine::{LogTime, Member};
 use quorate::outbox::{Outbox, OutboxQueue};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use serde::{Deserialize, Serialize};
 
 /// A command of [`Jobs`].

@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::Mutex;
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 /// These ports are below the range from which the system takes the ports of outgoing connections.
 const PORTS: Range<u16> = 10_000..30_000;

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Output, 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tempfile::TempDir;
 
 use crate::wait::{Wait, eventually_blocking};

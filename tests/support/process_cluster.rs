@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
 
-use quorate_consensus_api::internal::{ignore_poison, lock};
+use quorate_lock::{ignore_poison, lock};
 use tempfile::TempDir;
 
 use crate::ports::free_ports;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate::Tcp;
 use quorate::transport::Incoming;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, copy, duplex, split};
 use tokio::time::{Instant, sleep_until};
 

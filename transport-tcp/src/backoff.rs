@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_consensus_api::Prng;
-use quorate_consensus_api::internal::Backoff;
+use quorate_retry::Backoff;
 
 /// Exponential backoff with full jitter: each delay is uniform between zero and a bound that
 /// doubles. The jitter keeps nodes that were disconnected at the same time from reconnecting at the

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{OptionError, options};
+use quorate_consensus_api::OptionError;
+use quorate_options::options;
 
 options! {
     /// Limits and timeouts of the [`Tcp`](crate::Tcp) transport. Start from the default and change

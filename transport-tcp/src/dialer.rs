@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
 use quorate_consensus_api::{Frame, Lane, NodeId, TransportEvent};
 use quorate_net::{ByteStream, Dialer as _, SharedDialer, Socket, printable};
+use quorate_retry::Backoff;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

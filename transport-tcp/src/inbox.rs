@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Frame, NodeId, TransportEvent};
+use quorate_lock::lock;
 use tokio::sync::Notify;
 
 use crate::hello::Purpose;

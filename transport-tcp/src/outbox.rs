@@ -5,8 +5,8 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{ConnectionState, Frame, Lane, SendError};
+use quorate_lock::lock;
 use tokio::sync::Notify;
 
 use crate::config::TcpConfig;

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Identity, Incarnation, NodeId, PeerRefusal, StoreId, TransportEvent};
+use quorate_lock::lock;
 use quorate_net::{LogThrottle, printable};
 use tokio::sync::watch;
 use tokio::time::Instant;

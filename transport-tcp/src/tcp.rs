@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::internal::{ignore_poison, lock};
 use quorate_consensus_api::{
     Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
     TransportError, TransportEvent,
 };
+use quorate_lock::{ignore_poison, lock};
 use quorate_net::{Dialer, Incoming, Resolver, Secret, SharedDialer, TcpDialer};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::runtime::Handle;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{ClusterName, NodeId, TransportError};
+use quorate_lock::lock;
 use quorate_net::ByteStream;
 use quorate_net::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
 use tokio_rustls::rustls::client::verify_server_name;

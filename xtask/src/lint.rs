@@ -63,7 +63,7 @@ pub(crate) fn format(project: &Project) -> Result<()> {
     }
     cmd!(
         sh,
-        "cargo fmt --check --manifest-path {LOOM_MODELS}/Cargo.toml -p loom-std -p loom-tokio -p loom-futures -p loom-consensus-api"
+        "cargo fmt --check --manifest-path {LOOM_MODELS}/Cargo.toml -p loom-std -p loom-tokio -p loom-futures"
     )
     .run()?;
     Ok(())

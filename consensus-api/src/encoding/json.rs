@@ -4,14 +4,14 @@ use std::any::type_name;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 
 use bytes::{Bytes, BytesMut};
+use quorate_serde_check::round_trip::Format;
+use quorate_serde_check::round_trip::fingerprint::fingerprint;
+use quorate_serde_check::round_trip::mismatch::{CheckError, Mismatch, refusal};
+use quorate_serde_check::round_trip::schema::Schema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::encoding::payload::too_large;
-use crate::encoding::round_trip::Format;
-use crate::encoding::round_trip::fingerprint::fingerprint;
-use crate::encoding::round_trip::mismatch::{CheckError, Mismatch, refusal};
-use crate::encoding::round_trip::schema::Schema;
 use crate::encoding::serde_snapshot::{StateFormat, write_checked};
 use crate::record::BODY_BYTES_MAX;
 use crate::{Failure, Payload, PayloadError, SerdeForm};

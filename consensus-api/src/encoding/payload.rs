@@ -6,17 +6,17 @@ use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use postcard::ser_flavors::Flavor;
+use quorate_serde_check::PayloadSchema;
+use quorate_serde_check::round_trip::fingerprint::fingerprint;
+use quorate_serde_check::round_trip::mismatch::{
+    Cause, CheckError, CheckErrorKind, Location, Mismatch, refusal,
+};
+use quorate_serde_check::round_trip::schema::Schema;
+use quorate_serde_check::round_trip::{Format, checker};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use crate::encoding::payload_schema::PayloadSchema;
-use crate::encoding::round_trip::fingerprint::fingerprint;
-use crate::encoding::round_trip::mismatch::{
-    Cause, CheckError, CheckErrorKind, Location, Mismatch, refusal,
-};
-use crate::encoding::round_trip::schema::Schema;
-use crate::encoding::round_trip::{Format, checker};
 use crate::record::BODY_BYTES_MAX;
 
 /// A command, response or query that can be encoded as bytes.

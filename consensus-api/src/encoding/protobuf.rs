@@ -5,9 +5,9 @@ use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
 use prost::{DecodeError, Message};
+use quorate_serde_check::round_trip::mismatch::refusal;
 
 use crate::encoding::payload::too_large;
-use crate::encoding::round_trip::mismatch::refusal;
 use crate::encoding::serde_snapshot::StateFormat;
 use crate::record::BODY_BYTES_MAX;
 use crate::{Failure, Payload, PayloadError, SerdeForm};

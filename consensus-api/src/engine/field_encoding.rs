@@ -10,8 +10,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use quorate_serde_check::PayloadSchema;
 
-use crate::encoding::payload_schema::PayloadSchema;
 use crate::{Membership, MessageError, Wire};
 
 /// A way to encode values of the type `T`. The implementing type only names the encoding.

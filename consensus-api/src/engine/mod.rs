@@ -297,6 +297,16 @@ impl Default for Timing {
 }
 
 impl Timing {
+    /// Returns the duration of a leader's lease, measured on the leader's clock, or `None` if
+    /// `drift_ppm_max` is `None` (leases are off).
+    ///
+    /// The duration assumes that followers elect no other leader for the minimum election timeout,
+    /// and that clocks drift apart by at most `drift_ppm_max` parts per million.
+    pub fn lease(&self, drift_ppm_max: Option<u32>) -> Option<Duration> {
+        const MILLION: u32 = 1_000_000;
+        drift_ppm_max.map(|drift| self.election_timeout_min / MILLION * (MILLION - drift))
+    }
+
     /// Checks the relations between the fields.
     ///
     /// # Errors
@@ -341,6 +351,23 @@ pub struct FlowLimits {
     /// The maximum size of the entries in a frame, in bytes. A larger entry is sent in a frame of
     /// its own. 1 MiB by default.
     pub frame_bytes_max: usize,
+}
+
+impl FlowLimits {
+    /// Checks that the limits allow at least one frame.
+    ///
+    /// # Errors
+    /// Returns [`StartError::Options`] if a limit on the frames or bytes in flight is 0.
+    pub fn check(&self) -> Result<(), StartError> {
+        if self.inflight_frames_max == 0 || self.inflight_bytes_max == 0 {
+            let problem = "must be greater than zero, or nothing is ever sent";
+            return Err(StartError::Options {
+                field: "flow",
+                problem: problem.into(),
+            });
+        }
+        Ok(())
+    }
 }
 
 impl Default for FlowLimits {

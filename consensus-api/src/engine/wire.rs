@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{
     ClusterId, DurableState, Generation, GroupId, Incarnation, Index, LogTime, MessageError,
-    NodeId, ReadId, ReadRound, SessionId, StoreId, Time,
+    NodeId, ReadId, SessionId, StoreId, Time,
 };
 
 /// The little-endian encoding of a message or of a message field.
@@ -216,7 +216,6 @@ wire!(Index { 0 });
 wire!(LogTime { 0 });
 wire!(NodeId { 0 });
 wire!(ReadId { 0 });
-wire!(ReadRound { 0 });
 wire!(StoreId { 0 });
 wire!(Time { 0 });
 wire!(DurableState { generation, index });

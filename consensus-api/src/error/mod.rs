@@ -1,6 +1,8 @@
 //! Errors: [`StartError`] before a node runs, [`Error`] while it runs, [`StorageError`] from its
 //! storage, and the [`StopCause`] with which it ends.
 
+mod kind;
+mod option;
 mod request;
 mod start;
 mod stop;
@@ -8,6 +10,8 @@ mod storage;
 
 use std::fmt;
 
+pub use self::kind::FailureKind;
+pub use self::option::OptionError;
 pub use self::request::{Error, RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE};
 pub use self::start::{GroupProblem, StartError};
 pub use self::stop::{Incompatibility, StopCause};

@@ -1,15 +1,14 @@
 //! [`StorageError`]: the errors of a log storage or a snapshot storage.
 
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fmt, io};
 
+use quorate_text::program_name;
 use thiserror::Error;
 
 use crate::StoreId;
 use crate::explanation::{Explain, Explanation};
-use crate::program_name::program_name;
 
 /// The error of a log storage or a snapshot storage.
 #[derive(Clone, Error)]

@@ -3,4 +3,5 @@
 pub(crate) mod display;
 pub(crate) mod identity;
 pub(crate) mod position;
+pub(crate) mod prng;
 pub(crate) mod time;

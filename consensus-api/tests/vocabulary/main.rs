@@ -4,7 +4,6 @@
 mod batch;
 mod canonical;
 mod effects;
-mod election_timers;
 mod entry;
 mod log_summary;
 mod membership;
@@ -16,5 +15,4 @@ mod session;
 mod simple_log;
 mod strategies;
 mod timing;
-mod window;
 mod wire;

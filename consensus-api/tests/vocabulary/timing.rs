@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{ElectionTimers, Index, LogTime, NodeId, StartError, Time, Timing};
+use quorate_consensus_api::{Index, LogTime, NodeId, StartError, Time, Timing};
+use quorate_engine::ElectionTimers;
 
 fn invalid_field(timing: Timing) -> Option<&'static str> {
     match timing.check() {

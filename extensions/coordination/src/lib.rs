@@ -74,7 +74,7 @@ mod timekeeping;
 mod transaction;
 mod watch;
 
-quorate_consensus_api::mutation_module!();
+quorate_mutation::mutation_module!();
 
 pub use command::{Answer, Command, Done};
 pub use condition::{Condition, Property, Relation};

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
+use quorate_retry::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;

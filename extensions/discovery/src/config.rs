@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{NodeId, options};
+use quorate_consensus_api::NodeId;
 use quorate_net::Secret;
+use quorate_options::options;
 
 options! {
     /// Options of [`Discovery`](crate::Discovery). `expected`, `voters`, `voters_max`,

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use quorate_consensus_api::health::Condition;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Address, Error, NodeId, StateMachine};
+use quorate_lock::lock;
 use quorate_node::Node;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -18,7 +18,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
-use crate::addresses;
 use crate::agent::{Agent, Location};
 use crate::assignment::Assignment;
 use crate::autopilot::task::{Task, reaches_quorum, report_conditions};
@@ -26,13 +25,13 @@ use crate::config::DiscoveryConfig;
 use crate::datagram::Cipher;
 use crate::driver::{AssignmentState, Command, Driver};
 use crate::error::DiscoveryError;
-use crate::gauges;
 use crate::machine::{Machine, MachineId};
 use crate::policy::Policy;
 use crate::profile::{Departure, Profile};
 use crate::seeds::Seeds;
 use crate::state_file::{State, StateFile};
 use crate::stopping::awaits_handover;
+use crate::{addresses, gauges};
 
 /// A handle to the background tasks that discover the other machines and assign this machine's
 /// node. The tasks run until [`close`](Self::close), or until the last clone is dropped.
@@ -423,9 +422,8 @@ fn random_u64() -> Result<u64, DiscoveryError> {
 
 #[cfg(test)]
 mod tests {
-    use ::quorate_tests::sum::Sum;
-
     use super::*;
+    use ::quorate_tests::sum::Sum;
 
     #[tokio::test]
     async fn discovery_task_panic_stops_node_with_panic_message() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::options;
+use quorate_options::options;
 
 options! {
     /// Options of a [`Server`](crate::Server).

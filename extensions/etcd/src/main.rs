@@ -22,10 +22,11 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 
-use flags::{Action, RestoreFlags, Settings};
 use quorate_program::resources::memory_limit_bytes;
 use quorate_program::{Explanation, LogFormat};
 use tokio::runtime::Runtime;
+
+use flags::{Action, RestoreFlags, Settings};
 
 /// File descriptors that a member reserves for its log, its snapshots and its peers.
 const RESERVED_FILES: usize = 150;
@@ -34,7 +35,7 @@ const CONNECTIONS_MIN: usize = 16;
 
 fn main() -> ExitCode {
     // `etcdctl` shows and takes member IDs in this form.
-    quorate_consensus_api::internal::show_node_ids_in_hexadecimal();
+    quorate_text::show_node_ids_in_hexadecimal();
     match parse_and_run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {

@@ -7,8 +7,8 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{ApplyContext, StateMachine};
-use quorate_consensus_api::internal::lock;
 use quorate_kv::internal::{Step, Store};
+use quorate_lock::lock;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 
 #[global_allocator]

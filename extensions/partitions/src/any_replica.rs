@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use quorate_consensus_api::internal::{Backoff, Failures, Retry, RetrySafety};
 use quorate_consensus_api::{GroupId, NodeId};
 use quorate_node::internal::NodeInternals;
+use quorate_retry::{Backoff, Failures, Retry, RetrySafety};
 
 use crate::erased::ShardHandle;
 use crate::error::Error;

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{OptionError, options};
+use quorate_consensus_api::OptionError;
+use quorate_options::options;
 
 options! {
     /// The options of one host's partitions. The consensus groups themselves use the host's

@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_consensus_api::internal::{Backoff, Retry, RetrySafety};
-use quorate_consensus_api::internal::{ignore_poison, lock};
 use quorate_consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
+use quorate_lock::{ignore_poison, lock};
 use quorate_node::internal::NodeInternals;
 use quorate_node::{Node, ReadLevel};
+use quorate_retry::{Backoff, Retry, RetrySafety};
 
 use crate::config::PartitionsConfig;
 use crate::erased::{PartitionType, ShardHandle};

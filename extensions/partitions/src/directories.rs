@@ -18,10 +18,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, iter};
 
 use quorate_consensus_api::internal::database::{ExportFn, Records};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Failure, GroupId};
 use quorate_durable::Access;
 use quorate_durable::internal::LockedFile;
+use quorate_lock::lock;
 use quorate_node::internal::OnDiskInternals;
 use quorate_node::{DiskError, Host, OnDisk};
 

@@ -7,8 +7,8 @@
 use std::sync::{Arc, Mutex, Weak};
 
 use quorate_consensus_api::Failure;
-use quorate_consensus_api::internal::lock;
 use quorate_durable::internal::LockedFile;
+use quorate_lock::lock;
 use tokio::sync::watch;
 
 /// The lock's own share. `None` after a release.

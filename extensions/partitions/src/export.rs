@@ -12,9 +12,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::RetrySafety;
 use quorate_consensus_api::{GroupId, NodeId};
 use quorate_node::internal::NodeInternals;
+use quorate_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -85,7 +85,7 @@ mod statistics;
 mod tests;
 mod timer;
 
-quorate_consensus_api::mutation_module!();
+quorate_mutation::mutation_module!();
 
 pub use admin::PartitionsAdmin;
 pub use builder::PartitionsBuilder;

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Failure, GroupId, NodeId, Time};
+use quorate_lock::lock;
 use quorate_node::internal::{AnyNode, GroupBuilderInternals, HostInternals, NodeInternals};
 use quorate_node::{Choice, GroupBuilder, Host};
 

@@ -1,7 +1,7 @@
 //! The retry policy for the errors of partitions, and the [`Attempts`] of an operator's call.
 
 use quorate_consensus_api::Clock;
-use quorate_consensus_api::internal::{FailureKind, Retry, RetryError};
+use quorate_retry::{FailureKind, Retry, RetryError};
 
 use crate::error::Error;
 use crate::timer::sleep;

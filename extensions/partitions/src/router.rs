@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join};
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
 use quorate_consensus_api::{GroupId, NodeId, Payload, Time};
+use quorate_lock::lock;
 use quorate_node::internal::INTERNAL_COMMAND;
+use quorate_retry::{Backoff, FailureKind, Retry, RetrySafety};
 
 use crate::context::HostContext;
 use crate::erased::RequestKind;

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use quorate_consensus_api::internal::RequestState;
 use quorate_consensus_api::{Frame, GroupId, NodeId, TransportEvent};
+use quorate_retry::RequestState;
 
 use crate::context::HostContext;
 use crate::erased::RequestKind;
@@ -366,13 +366,13 @@ impl Server {
 
 #[cfg(test)]
 mod tests {
-    use ::quorate_tests::ClusterSetup;
     use quorate::Raft;
 
     use super::*;
     use crate::Partitions;
     use crate::shard::request::query_bytes;
     use crate::tests::table::{Lookup, Table};
+    use ::quorate_tests::ClusterSetup;
 
     #[tokio::test]
     async fn query_runs_once_and_only_while_its_caller_waits() {

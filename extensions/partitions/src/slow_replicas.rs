@@ -3,8 +3,9 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorate_consensus_api::internal::{SlowTargets, lock};
 use quorate_consensus_api::{GroupId, NodeId, Time};
+use quorate_lock::lock;
+use quorate_retry::SlowTargets;
 
 use crate::error::Error;
 use crate::retry::failure_kind;

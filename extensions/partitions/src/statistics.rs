@@ -8,8 +8,8 @@ use std::mem;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{GroupId, NodeId, Time};
+use quorate_lock::lock;
 use quorate_node::{LeaderPlacement, NodeConfig};
 use serde::{Deserialize, Serialize};
 

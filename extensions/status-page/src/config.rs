@@ -5,7 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_consensus_api::{NodeId, OptionError, options};
+use quorate_consensus_api::{NodeId, OptionError};
+use quorate_options::options;
 
 use crate::page_tls::PageTls;
 use crate::password::PagePassword;

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::Request;
 use hyper::header::AUTHORIZATION;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_net::LogThrottle;
 use quorate_net::internal::{PasswordFile, PasswordFormat, PasswordList};
 

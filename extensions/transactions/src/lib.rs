@@ -75,7 +75,7 @@ mod transaction;
 mod turn_protocol;
 mod view;
 
-quorate_consensus_api::mutation_module!();
+quorate_mutation::mutation_module!();
 
 pub use access_set::TRANSACTION_KEYS_MAX;
 pub use bulk_load::BulkLoad;

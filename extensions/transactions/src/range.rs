@@ -6,7 +6,7 @@
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_partitions::{Key, KeyRange, Span, stable_hash};
 use serde::{Deserialize, Serialize};
 use smallvec::smallvec;

@@ -8,8 +8,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{Error, Incompatibility, NodeId, wire};
+use quorate_text::program_name;
 
 /// The highest level of quorate's own replicated behaviour in this build. A change of that
 /// behaviour must raise the level, and must depend on the agreed version

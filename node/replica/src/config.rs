@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use quorate_consensus_api::{
-    FlowLimits, OptionError, SessionOp, StartError, Timing, options, record,
-};
+use quorate_consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, record};
+use quorate_options::options;
 
 /// Bytes of a frame that are reserved for the message header and the entry header.
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;

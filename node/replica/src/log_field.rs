@@ -1,7 +1,7 @@
 //! [`log_field`]: a node ID as the field of a log line or of a span.
 
 use quorate_consensus_api::NodeId;
-use quorate_consensus_api::internal::are_node_ids_hexadecimal;
+use quorate_text::are_node_ids_hexadecimal;
 use tracing::field::{Value, display};
 
 /// Returns `node` as the value of a field. It is a number, also in a JSON line, unless the process

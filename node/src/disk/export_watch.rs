@@ -11,16 +11,15 @@
 //!
 //! The recorded cost makes later exports claim their space first, like any other copy.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
-use quorate_consensus_api::internal::{Cancellation, lock};
+use quorate_consensus_api::internal::Cancellation;
 use quorate_durable::internal::{Space, check_reserve, unshared_bytes};
+use quorate_lock::lock;
 
 /// Interval at which the free space is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);

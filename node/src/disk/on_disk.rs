@@ -10,14 +10,15 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use quorate_consensus_api::internal::{Cancellation, lock};
 use quorate_consensus_api::{
     ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,
 };
 use quorate_durable::internal::{Claim, Purpose, allocated_bytes, check_reserve};
+use quorate_lock::lock;
 
 use crate::disk::archive::Archive;
 use crate::disk::directory::{self, OwnedDirectory};

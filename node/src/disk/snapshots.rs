@@ -20,12 +20,12 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus_api::internal::database::ExportFn;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     IncomingSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError,
 };
 use quorate_durable::internal::{Claim, Purpose, check_reserve};
+use quorate_mutation::mutated;
 use quorate_replica::internal::SnapshotHeader;
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};

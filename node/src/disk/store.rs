@@ -10,10 +10,11 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::internal::database::{FIRST_RECORD_KEY, Records, Transaction};
-use quorate_consensus_api::internal::{Cancellation, lock};
 use quorate_consensus_api::{Failure, Index};
 use quorate_durable::internal::LockedFile;
+use quorate_lock::lock;
 use quorate_replica::internal::{Digesting, REPLACE_NODE};
 
 use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES, Unpacker};

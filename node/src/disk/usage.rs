@@ -8,8 +8,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_consensus_api::health::{DiskUsage, Findings};
-use quorate_consensus_api::internal::{DirectoryUsage, lock};
+use quorate_consensus_api::internal::DirectoryUsage;
 use quorate_durable::internal::{Claim, Space, allocated_bytes};
+use quorate_lock::lock;
 
 use crate::disk::directory::{DATABASE, RECEIVED, SCRATCH, names_in};
 use crate::disk::export_watch::ExportCost;

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Poll, Waker, ready};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Error, StopCause, Time};
+use quorate_lock::lock;
 use quorate_replica::internal::{APPLY_BEHIND, NODE_STOPPED, caught};
 use quorate_replica::{ApplyWork, Tickets};
 

@@ -15,8 +15,8 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Error, Time};
+use quorate_lock::lock;
 
 use crate::handle::completion::BatchTimer;
 use crate::handle::ticket::ReadTicket;

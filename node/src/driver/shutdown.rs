@@ -8,8 +8,8 @@ use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Engine, Error, StopCause, Time};
+use quorate_mutation::mutated;
 use quorate_replica::internal::{caught, panic_message};
 use tokio::sync::oneshot;
 

@@ -11,11 +11,11 @@ use std::fmt;
 
 use bytes::Bytes;
 use futures::Stream;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, LogTime, Payload,
     StateMachine,
 };
+use quorate_mutation::mutated;
 use quorate_replica::Status;
 use quorate_replica::internal::{RequestHeader, Skipped};
 use tokio::sync::oneshot;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Error, Failure, Index, StateMachine};
+use quorate_lock::lock;
 use quorate_replica::internal::{InternalRequest, Marker, OnView};
 use tokio::sync::mpsc;
 

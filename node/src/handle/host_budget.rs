@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Mutex, Weak};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 /// A host-wide semaphore of bytes. A request acquires its group's [`Budget`](super::budget::Budget)
 /// first, and then this budget.

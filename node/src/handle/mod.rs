@@ -6,7 +6,6 @@
 
 mod administration;
 pub(crate) mod archive;
-mod backup;
 mod batch;
 pub(crate) mod budget;
 pub(crate) mod changes;

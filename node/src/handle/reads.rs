@@ -10,9 +10,9 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use futures::future::{Either, select};
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Error, Index, Member, Queryable, StateMachine, Time};
+use quorate_lock::lock;
+use quorate_mutation::mutated;
 use quorate_replica::ReadLevel;
 use quorate_replica::internal::AnyApplier;
 use tokio::sync::oneshot;

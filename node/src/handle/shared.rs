@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, select};
-use quorate_consensus_api::internal::PayloadSchema;
 use quorate_consensus_api::internal::database::LastError;
 use quorate_consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
@@ -18,6 +17,7 @@ use quorate_consensus_api::{
 };
 use quorate_replica::internal::{Marker, NodeConfigInternals, SharedOrigin, UpgradeInternals};
 use quorate_replica::{NodeConfig, Status};
+use quorate_serde_check::PayloadSchema;
 use tokio::sync::mpsc::{UnboundedSender, WeakSender};
 use tokio::sync::oneshot;
 

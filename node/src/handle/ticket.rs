@@ -10,8 +10,8 @@
 use std::any::Any;
 use std::sync::{Arc, Mutex};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Error, Index, Time};
+use quorate_lock::lock;
 use quorate_replica::internal::{AnyApplier, AnyReply, AnyResponse, Stage, caught};
 use quorate_replica::{Reply, SessionAnswer};
 use tokio::sync::oneshot;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{GroupId, NodeId};
+use quorate_lock::lock;
 
 /// The conditions of all groups of a host, by kind and group.
 pub(crate) type HostConditions = Mutex<BTreeMap<ProblemKind, BTreeMap<GroupId, Condition>>>;

@@ -2,7 +2,7 @@
 //!
 //! A *host* is a process that runs replicas of many consensus *groups*.
 
-use quorate_consensus_api::options;
+use quorate_options::options;
 
 options! {
     /// The options of a [`Host`](crate::Host), which apply to all its groups together. Each group

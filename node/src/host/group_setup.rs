@@ -6,9 +6,11 @@
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
-use quorate_consensus_api::internal::{Lineage, PayloadSchema, lock};
+use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{ClusterName, Membership};
+use quorate_lock::lock;
 use quorate_replica::NodeConfig;
+use quorate_serde_check::PayloadSchema;
 
 use crate::host::conditions::HostConditions;
 use crate::host::group_transport::GroupRegistration;

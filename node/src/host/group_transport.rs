@@ -10,11 +10,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     Frame, GroupId, GroupProblem, Identity, Lane, NodeId, PeerConnection, SendError, StoreId,
     Transport, TransportError, TransportEvent,
 };
+use quorate_lock::lock;
 
 use crate::host::bundle::{self, OVERHEAD_BYTES};
 use crate::host::link::GROUPS_MAX;

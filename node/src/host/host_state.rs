@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
+use quorate_consensus_api::StopCause;
+use quorate_lock::lock;
+use quorate_replica::internal::Warnings;
+
 use crate::host::shared::HostShared;
 use crate::host::storage::AnyStorage;
-use quorate_consensus_api::StopCause;
-use quorate_consensus_api::internal::lock;
-use quorate_replica::internal::Warnings;
 
 /// The storage, the warnings and the shutdown state of a host.
 pub(crate) struct HostState {

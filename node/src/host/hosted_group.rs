@@ -18,11 +18,11 @@ mod records;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     Engine, Generation, GroupId, Membership, PeerConnection, Role, StopCause, Time,
 };
+use quorate_lock::lock;
+use quorate_mutation::mutated;
 use quorate_replica::Replica;
 use quorate_replica::internal::Activity;
 

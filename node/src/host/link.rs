@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Generation, GroupId, Index, Prng, Time};
+use quorate_mutation::mutated;
 
 /// Maximum number of groups on a host.
 pub(crate) const GROUPS_MAX: usize = 1 << 20;

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Generation, GroupId, NodeId, Time, TransportEvent};
+use quorate_lock::lock;
 
 /// Maximum bytes of frames in a mailbox. Further frames are dropped, so a stalled group does not
 /// block other groups.

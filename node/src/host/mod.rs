@@ -27,11 +27,11 @@ use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::sync::{Arc, Mutex};
 
 use futures::future::{Either, select};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     Clock, ClusterName, Error, Generation, GroupId, Identity, Index, LogStorage, NodeId,
     PeerConnection, Prng, StartError, StopCause, StorageError, StoreId,
 };
+use quorate_lock::lock;
 use quorate_replica::NodeConfig;
 use tokio::runtime::Handle;
 use tokio::sync::watch;

@@ -29,7 +29,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures::future::BoxFuture;
 use quorate_consensus_api::GroupId;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_replica::internal::caught;
 use tokio::task::{unconstrained, yield_now};
 

@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, StopCause, Time, Timing, Transport,
 };
+use quorate_lock::lock;
 use tokio::sync::Notify;
 
 use crate::handle::host_budget::HostBudget;

@@ -14,9 +14,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt;
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Frame, GroupId, NodeId, StopCause, Time, TransportEvent};
+use quorate_lock::lock;
+use quorate_mutation::mutated;
 use quorate_replica::internal::panic_message;
 use tokio::sync::{oneshot, watch};
 

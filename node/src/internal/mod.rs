@@ -13,30 +13,30 @@ pub use self::methods::{
     HostBuilderInternals, HostInternals, NodeInternals, OnDiskInternals, OpenBackupInternals,
     OpenRecoveryInternals, RecoveryInternals,
 };
-pub use crate::archive::entry_file::EntryFile;
-pub use crate::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
-pub use crate::archive::{Archive, ArchiveRange, ArchiveSurvey};
-pub use crate::backup::Utc;
-pub use crate::backup::format::{CheckedReader, PARTITIONS_BACKUP_MAGIC};
-pub use crate::backup::signature::ServiceSignature;
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
 pub use crate::handle::shared::{INTERNAL_COMMAND, OTHER_TYPES};
-pub use crate::history::{
-    BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
-    LoggedCommand, Loss, ParseUntilError, Until, entries_until,
-};
 #[cfg(feature = "prometheus")]
 pub use crate::metrics::exposition::Exposition;
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample, MetricValue};
-pub use crate::replay::{
+pub use crate::recovery::archive::entry_file::EntryFile;
+pub use crate::recovery::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
+pub use crate::recovery::archive::{Archive, ArchiveRange, ArchiveSurvey};
+pub use crate::recovery::backup::Utc;
+pub use crate::recovery::backup::format::{CheckedReader, PARTITIONS_BACKUP_MAGIC};
+pub use crate::recovery::backup::signature::ServiceSignature;
+pub use crate::recovery::history::{
+    BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
+    LoggedCommand, Loss, ParseUntilError, Until, entries_until,
+};
+pub use crate::recovery::replay::{
     Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, ReplayStart, Step,
     wait_for_history,
 };
-pub use crate::start::conversion::{Conversion, unused_conversion};
+pub use crate::recovery::restore::conversion::{Conversion, unused_conversion};
+pub use crate::recovery::restore::restore_history::{NewLog, Restore};
 pub use crate::start::launch::CompiledEngine;
-pub use crate::start::restore_history::{NewLog, Restore};
 pub use crate::worker::block_on::{block_on, run_on_thread};

@@ -7,8 +7,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Clock, Error, GroupId, Identity, Index, Time};
+use quorate_lock::lock;
 use quorate_replica::NodeConfig;
 use quorate_replica::internal::{Stage, caught};
 

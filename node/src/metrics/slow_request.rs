@@ -6,8 +6,8 @@ use std::mem;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{ClusterName, GroupId, Index, NodeId, Time};
+use quorate_lock::lock;
 use quorate_replica::internal::{Stage, log_field};
 use tracing::Span;
 

@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use quorate_consensus_api::{
-    Clock, Engine, LogStorage, Membership, NodeId, StartError, StateMachine, Transport,
+    Clock, Engine, LogStorage, NodeId, StartError, StateMachine, Transport,
 };
 use quorate_replica::{ApplyOn, NodeConfig};
 
@@ -268,25 +268,6 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 }
 
-/// Returns the initial membership. Fails if `members` is too long, has duplicates, or lacks `node`.
-pub(crate) fn check_members(node: NodeId, members: &[NodeId]) -> Result<Membership, StartError> {
-    let invalid = |problem| Err(StartError::Members { node, problem });
-    let Ok(initial_members) = Membership::of_voters(members.iter().copied()) else {
-        return invalid(
-            "there are too many members; three or five are usual, and 1024 is the maximum",
-        );
-    };
-    if initial_members.voters().len() != members.len() {
-        return invalid("a node is listed twice among the members; list each once");
-    }
-    if !initial_members.is_voter(node) {
-        return invalid(
-            "it is not among the members; the list names every initial member, this one included; a node that was added later starts as a joining node, every time",
-        );
-    }
-    Ok(initial_members)
-}
-
 /// Returns a random number from the operating system.
 pub(crate) fn random_u64() -> Result<u64, StartError> {
     getrandom::u64().map_err(|_| StartError::Options {
@@ -301,21 +282,5 @@ impl<S, D, E, L, T> fmt::Debug for Builder<S, D, E, L, T> {
             .field("cluster", &self.settings.cluster)
             .field("node", &self.settings.node)
             .finish_non_exhaustive()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn check_members_node_not_listed_suggests_join() {
-        let error = check_members(NodeId(4), &[1, 2, 3].map(NodeId))
-            .unwrap_err()
-            .to_string();
-        assert!(
-            error.contains("a node that was added later starts as a joining node"),
-            "{error}"
-        );
     }
 }

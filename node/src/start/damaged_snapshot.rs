@@ -16,7 +16,7 @@ use quorate_replica::Replica;
 use quorate_replica::internal::AnyApplier;
 
 use crate::start::initial_state::RecoveredApplier;
-use crate::start::machine::StartingMachine;
+use crate::starting_machine::StartingMachine;
 use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// The damage of a starting node's snapshot.

@@ -8,10 +8,11 @@ use std::any::Any;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_consensus_api::internal::{Lineage, lock};
+use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{
     Engine, GroupId, GroupProblem, NodeId, StartError, StateMachine, StorageError,
 };
+use quorate_lock::lock;
 use quorate_replica::NodeConfig;
 use quorate_replica::internal::NodeConfigInternals;
 
@@ -21,8 +22,9 @@ use crate::host::bundle::OVERHEAD_BYTES;
 use crate::host::group_setup::GroupSetup;
 use crate::host::group_transport::GroupRegistration;
 use crate::host::mailbox::Mailbox;
-use crate::start::builder::{Builder, check_members, random_u64};
+use crate::start::builder::{Builder, random_u64};
 use crate::start::choice::Choice;
+use crate::start_checks::check_members;
 use crate::worker::block_on::run_on_thread;
 
 impl<D, E> Host<D, E> {

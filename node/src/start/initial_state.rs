@@ -13,10 +13,10 @@ use quorate_replica::{ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;
-use crate::start::change_engine::refuse;
-use crate::start::deferred_replay;
-use crate::start::machine::StartingMachine;
+use crate::recovery::restore::deferred_replay;
 use crate::start::reconcile::is_database_outdated;
+use crate::start_checks::refuse;
+use crate::starting_machine::StartingMachine;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::{restore, write_snapshot};
 

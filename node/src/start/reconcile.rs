@@ -18,18 +18,16 @@
 //! *quarantined* log is a damaged log that the storage has set aside.
 
 use quorate_consensus_api::{
-    Engine, Failure, Generation, Index, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, Snapshot,
-    SnapshotMark, SnapshotReader, StartError,
+    Engine, Generation, Index, NodeId, Recovered, SnapshotMark, SnapshotReader, StartError,
 };
 use quorate_replica::Replica;
-use quorate_replica::internal::{AnyApplier, SnapshotHeader};
+use quorate_replica::internal::AnyApplier;
 
-use crate::disk::archive::Checkpoint;
 use crate::disk::directory;
 use crate::disk::store::lacks_entries;
 use crate::host::group_setup::GroupSetup;
-use crate::start::change_engine::refuse;
 use crate::start::damaged_snapshot::DamagedSnapshot;
+use crate::start_checks::{check_persisted_index, is_checkpoint, refuse};
 use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// What a starting node knows about its files.
@@ -111,21 +109,6 @@ impl Reconciliation {
     }
 }
 
-/// Fails if a state machine that persists its own state is ahead of the log.
-pub(super) fn check_persisted_index(
-    node: NodeId,
-    persisted: Option<Index>,
-    last: Index,
-) -> Result<(), StartError> {
-    let Some(persisted) = persisted.filter(|persisted| *persisted > last) else {
-        return Ok(());
-    };
-    let problem = format!(
-        "the state machine says that it holds everything up to entry {persisted}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again. If the log was just restored from a backup, empty only the directory of the state"
-    );
-    Err(StartError::Log { node, problem })
-}
-
 /// Returns whether `snapshot` is a checkpoint that refers to a database which this node no longer
 /// has. Blocks.
 pub(super) fn is_database_outdated(
@@ -145,28 +128,4 @@ pub(super) fn is_database_outdated(
     let may_be_initial = mark.generation == Generation::ZERO && database.initial_digest().is_some();
     let is_received = directory::received(database.directory(), mark.index).exists();
     Ok(!may_be_initial && !is_received && is_checkpoint(snapshot, node, fallback)?)
-}
-
-/// Returns whether `snapshot` only refers to a database. Blocks.
-pub(super) fn is_checkpoint(
-    snapshot: &dyn SnapshotReader,
-    node: NodeId,
-    fallback: &FallbackRuntime,
-) -> Result<bool, StartError> {
-    let read = |offset, bytes| {
-        let read = fallback.wait(|| snapshot.read_at(offset, bytes));
-        Ok::<_, StartError>(read.map_err(|Failure(problem)| refuse(node, problem))??)
-    };
-    let mut checkpoint = Vec::new();
-    Checkpoint
-        .write_to(&mut checkpoint)
-        .map_err(|error| refuse(node, error.to_string()))?;
-    let first_chunk = read(0, SNAPSHOT_CHUNK_BYTES_MAX)?;
-    let Some(data_offset) = SnapshotHeader::len_with_sessions(&first_chunk) else {
-        return Ok(false);
-    };
-    if snapshot.len().checked_sub(data_offset) != Some(checkpoint.len() as u64) {
-        return Ok(false);
-    }
-    Ok(read(data_offset, checkpoint.len())? == checkpoint)
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{NodeId, options};
+use quorate_consensus_api::NodeId;
+use quorate_options::options;
 
 options! {
     /// Configuration of a register node: its cluster, the members and the timeouts. Start from

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     After, Clock, DiskSpace, Effects, Frame, LogStorage, Message as _, MessageError, NodeId,
     Outgoing, PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport,
     TransportEvent,
 };
+use quorate_lock::lock;
 use quorate_node::internal::{WritePipeline, caught};
 use quorate_paxos::register::{
     Answer, Body, Change, ChangeId, Message, Registers, Request, RequestId, RequestOutcome,

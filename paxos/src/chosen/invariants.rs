@@ -2,9 +2,8 @@
 //!
 //! The *watermark* is the commit index that was written to disk.
 
-use quorate_consensus_api::{
-    Generation, Index, Invariants, Membership, NodeId, TrackedLog, quorum,
-};
+use quorate_consensus_api::{Generation, Index, Invariants, Membership, NodeId, quorum};
+use quorate_engine::TrackedLog;
 
 use crate::acceptor::Acceptor;
 use crate::log::Ballots as _;

@@ -1,7 +1,8 @@
 //! [`PendingSends`]: log entries that are waiting to be sent to other members. The engine requests
 //! one range per member at a time from the node, because the range may have to be read from disk.
 
-use quorate_consensus_api::{Effects, EntryRange, Generation, Index, NodeId, TrackedLog};
+use quorate_consensus_api::{Effects, EntryRange, Generation, Index, NodeId};
+use quorate_engine::TrackedLog;
 
 use crate::log::Ballots as _;
 

@@ -3,9 +3,9 @@
 //!
 //! The *window* is the number of slots above the commit index in which a leader may propose.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::record::HEADER_BYTES;
 use quorate_consensus_api::{After, Effects, EntryRange, FlowLimits};
+use quorate_mutation::mutated;
 
 use super::messages::NOOPS_MAX;
 use super::proposer::Leadership;

@@ -25,11 +25,12 @@
 //! *store* is a node's disk, identified by a random ID. A slot is *open* until it is known to be
 //! chosen.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    Effects, Entry, EntryKind, Index, LogTime, Membership, MembershipChange, NodeId, ProposalId,
-    Refusal, StoreId, UnhashedTime,
+    Effects, Entry, EntryKind, Index, LogTime, Membership, NodeId, ProposalId, Refusal, StoreId,
+    UnhashedTime,
 };
+use quorate_engine::MembershipChange;
+use quorate_mutation::mutated;
 
 use super::peer::{Peer, Removal};
 use super::{Message, MultiPaxos, State};

@@ -10,8 +10,8 @@
 //!
 //! A slot is *open* until it is known to be chosen.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Index, Membership, MembershipError, NodeId};
+use quorate_mutation::mutated;
 
 /// The newest chosen membership and, while it still governs open slots, the previous membership.
 #[derive(Clone, Hash, Debug)]

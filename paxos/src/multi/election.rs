@@ -2,8 +2,8 @@
 //! leader. Unlike in Raft, the candidate's log need not be up to date, because phase 1 recovers the
 //! missing values.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{After, Effects, Generation, Index, Membership, NodeId};
+use quorate_mutation::mutated;
 
 use super::following::Following;
 use super::proposer::Leadership;

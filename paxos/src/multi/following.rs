@@ -3,8 +3,9 @@
 //! A *report* lists the values that an acceptor has accepted. The *barrier* is the no-op after
 //! which a leader's own proposals start.
 
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId, ReadRound};
+use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_engine::ReadRound;
+use quorate_mutation::mutated;
 
 use super::messages::NOOPS_MAX;
 use super::pending_send::ReportRequest;

@@ -6,7 +6,8 @@
 //! has proposed its barrier. The *watermark* is the commit index that was written to disk. The
 //! *window* is the number of slots above the commit index in which a leader may propose.
 
-use quorate_consensus_api::{Index, Invariants, Membership, ReadQueue};
+use quorate_consensus_api::{Index, Invariants, Membership};
+use quorate_engine::ReadQueue;
 
 use super::peer::Peer;
 use super::proposer::{Leadership, OwnWrite};

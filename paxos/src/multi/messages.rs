@@ -3,9 +3,8 @@
 //! A *report* lists the values that a voter has accepted.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::{
-    DurableState, Generation, Index, Lane, MessageError, ReadRound, Wire as _, wire,
-};
+use quorate_consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as _, wire};
+use quorate_engine::ReadRound;
 
 use crate::quorum_config::QuorumConfig;
 

@@ -37,11 +37,11 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use quorate_consensus_api::{
-    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
-    Event, FlowLimits, Generation, Index, LeadershipTransfer, LogSummary, Membership,
-    MembershipChange, NodeId, PeerProgress, Role, Setup, StartError, Time, TrackedLog,
-    UnhashedTime,
+    Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event,
+    FlowLimits, Generation, Index, LogSummary, Membership, NodeId, PeerProgress, Role, Setup,
+    StartError, Time, UnhashedTime,
 };
+use quorate_engine::{ElectionTimers, LeadershipTransfer, MembershipChange, TrackedLog};
 
 pub use config::MultiPaxosConfig;
 pub use messages::{Body, LeaderInfo, Message, NOOPS_MAX};

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    FlowLimits, Generation, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, TrackedLog,
-    UnhashedTime, Window,
+    FlowLimits, Generation, Index, NodeId, PeerProgress, StoreId, Time, UnhashedTime,
 };
+use quorate_engine::{ReadRound, TrackedLog, Window};
+use quorate_mutation::mutated;
 
 use super::slots::Slots;
 use crate::log::Ballots as _;

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_mutation::mutated;
 
 use super::pending_send::ReportRequest;
 use super::proposer::Leadership;

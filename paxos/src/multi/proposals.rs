@@ -4,8 +4,8 @@
 //! *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it has
 //! proposed its barrier.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Effects, Entry, EntryKind, Index, Outcome, Refusal};
+use quorate_mutation::mutated;
 
 use super::proposer::Leadership;
 use super::{Message, MultiPaxos, State};

@@ -6,12 +6,12 @@
 
 use std::collections::VecDeque;
 
-use quorate_consensus_api::internal::HeartbeatTimer;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, ProposalId, ReadQueue,
-    ReadRound, Time, UnhashedTime, WriteSeq,
+    After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, ProposalId, Time,
+    UnhashedTime, WriteSeq,
 };
+use quorate_engine::{HeartbeatTimer, ReadQueue, ReadRound};
+use quorate_mutation::mutated;
 
 use super::configurations::Configurations;
 use super::peer::Peer;

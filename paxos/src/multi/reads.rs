@@ -15,8 +15,9 @@
 //! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
 //! has proposed its barrier. An *incarnation* is one run of a node's process.
 
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{Effects, Generation, Index, NodeId, ReadId, ReadRound, Refusal};
+use quorate_consensus_api::{Effects, Generation, Index, NodeId, ReadId, Refusal};
+use quorate_engine::ReadRound;
+use quorate_mutation::mutated;
 
 use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;

@@ -1,7 +1,7 @@
 //! Installation of a snapshot from another member. The node does the transfer.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Effects, SnapshotMark};
+use quorate_mutation::mutated;
 
 use super::{Message, MultiPaxos};
 

@@ -3,11 +3,11 @@
 //! The *watermark* is the commit index that was written to disk. The *window* is the number of
 //! slots above the commit index in which a leader may propose.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    Effects, ElectionTimers, Generation, Index, LeadershipTransfer, LogSummary, Membership,
-    MembershipChange, NodeId, Setup, StartError, TrackedLog,
+    Effects, Generation, Index, LogSummary, Membership, NodeId, Setup, StartError,
 };
+use quorate_engine::{ElectionTimers, LeadershipTransfer, MembershipChange, TrackedLog};
+use quorate_mutation::mutated;
 
 use super::configurations::Configurations;
 use super::following::Following;

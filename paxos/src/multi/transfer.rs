@@ -11,9 +11,8 @@
 
 use std::cmp::Reverse;
 
-use quorate_consensus_api::{
-    After, Effects, Generation, NodeId, ProposalId, Refusal, TransferRequest,
-};
+use quorate_consensus_api::{After, Effects, Generation, NodeId, ProposalId, Refusal};
+use quorate_engine::TransferRequest;
 
 use super::{Body, Message, MultiPaxos, State};
 

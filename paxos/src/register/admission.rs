@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{After, Effects, Generation, MessageError, NodeId, StoreId, Time};
+use quorate_mutation::mutated;
 
 use super::rejoin::TransferProgress;
 use super::{Body, Message, Registers};

@@ -6,8 +6,8 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{After, Effects, Generation, NodeId, Time, WriteSeq};
+use quorate_mutation::mutated;
 
 use super::acceptor::Accepted;
 use super::state::{Answer, Change, ChangeId};

@@ -28,8 +28,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{After, Effects, Generation, NodeId, StoreId};
+use quorate_mutation::mutated;
 
 use super::acceptor::Cell;
 use super::admission::Stage;

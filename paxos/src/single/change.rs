@@ -17,11 +17,11 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    Effects, Entry, EntryKind, LogTime, Membership, MembershipChange, NodeId, Outcome, ProposalId,
-    Refusal, StoreId,
+    Effects, Entry, EntryKind, LogTime, Membership, NodeId, Outcome, ProposalId, Refusal, StoreId,
 };
+use quorate_engine::MembershipChange;
+use quorate_mutation::mutated;
 
 use super::membership::Rights;
 use super::{Message, NO_BALLOT, Paxos};

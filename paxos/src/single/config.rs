@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::options;
+use quorate_options::options;
 
 options! {
     /// Configuration of [`Paxos`](crate::Paxos), in addition to the options that all engines share.

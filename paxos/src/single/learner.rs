@@ -1,8 +1,8 @@
 //! The learner: finds out which slots are chosen, from the proposer or from any other member, and
 //! requests missing entries.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_mutation::mutated;
 
 use super::membership::Rights;
 use super::{Body, Message, Paxos, Won};

@@ -18,10 +18,11 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
-    Effects, Index, Membership, NodeId, Op, Outcome, Refusal, StoreId, TrackedLog, WriteSeq,
+    Effects, Index, Membership, NodeId, Op, Outcome, Refusal, StoreId, WriteSeq,
 };
+use quorate_engine::TrackedLog;
+use quorate_mutation::mutated;
 
 use super::{Message, Paxos};
 use crate::quorum::Phase;

@@ -25,8 +25,9 @@ use std::hash::{Hash, Hasher};
 use quorate_consensus_api::{
     Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event,
     FlowLimits, Generation, Index, LogSummary, Membership, NodeId, Outcome, PeerProgress,
-    ProposalId, Refusal, Role, Setup, StartError, StoreId, Time, TrackedLog, UnhashedTime,
+    ProposalId, Refusal, Role, Setup, StartError, StoreId, Time, UnhashedTime,
 };
+use quorate_engine::TrackedLog;
 
 pub use config::PaxosConfig;
 pub use messages::{Body, Message, PollRound, Won};

@@ -10,11 +10,11 @@
 //!
 //! A slot is *open* until it is known to be chosen.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     After, Effects, Engine, Entry, EntryKind, Generation, Index, NodeId, Outcome, ProposalId,
     Refusal, Time, WriteSeq,
 };
+use quorate_mutation::mutated;
 
 use super::membership::Rights;
 use super::pending_send::FetchRequest;

@@ -14,8 +14,8 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{After, Effects, Index, NodeId, ReadId, Refusal, Time, UnhashedTime};
+use quorate_mutation::mutated;
 
 use super::membership::Rights;
 use super::{Body, Message, Paxos, PollRound};

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::{Generation, Index, LogSummary, Setup, StartError, TrackedLog};
+use quorate_consensus_api::{Generation, Index, LogSummary, Setup, StartError};
+use quorate_engine::TrackedLog;
 
 use super::change::Change;
 use super::membership::{self, Rights};

@@ -4,7 +4,8 @@
 use std::num::NonZero;
 
 use bytes::Bytes;
-use quorate_consensus_api::{Generation, Index, Message as _, NodeId, ReadRound, StoreId};
+use quorate_consensus_api::{Generation, Index, Message as _, NodeId, StoreId};
+use quorate_engine::ReadRound;
 use quorate_paxos::{self as multi, register, single};
 use quorate_testkit::protocol::properties::messages::{
     assert_golden_bytes, assert_strict_decoding, encode,

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{
-    Engine, EntryKind, Membership, MembershipChange, NodeId, Outcome, Role, StoreId, Time,
-};
+use quorate_consensus_api::{Engine, EntryKind, Membership, NodeId, Outcome, Role, StoreId, Time};
+use quorate_engine::MembershipChange;
 use quorate_raft::RaftConfig;
 use quorate_testkit::protocol::{timing, voters};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{Entry, Generation, Index, NodeId, ReadRound, Role};
+use quorate_consensus_api::{Entry, Generation, Index, NodeId, Role};
+use quorate_engine::ReadRound;
 use quorate_raft::Body;
 
 use crate::Cluster;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{Engine, Event, Generation, Index, NodeId, ReadRound, Role, Time};
+use quorate_consensus_api::{Engine, Event, Generation, Index, NodeId, Role, Time};
+use quorate_engine::ReadRound;
 use quorate_raft::{Body, Candidacy, Term};
 use quorate_testkit::protocol::{Image, timing, voters};
 

@@ -1,6 +1,7 @@
 //! Golden tests of the encoding of Raft messages.
 
-use quorate_consensus_api::{Generation, Index, NodeId, ReadRound};
+use quorate_consensus_api::{Generation, Index, NodeId};
+use quorate_engine::ReadRound;
 use quorate_raft::{Body, Candidacy, Message, Term};
 use quorate_testkit::protocol::properties::messages::{
     assert_golden_bytes, assert_strict_decoding,

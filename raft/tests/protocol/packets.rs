@@ -1,6 +1,7 @@
 //! Builders and predicates for Raft messages in flight.
 
-use quorate_consensus_api::{Entry, Generation, Index, ReadRound};
+use quorate_consensus_api::{Entry, Generation, Index};
+use quorate_engine::ReadRound;
 use quorate_raft::{Body, Candidacy, Message, Raft, RaftConfig, Term};
 use quorate_testkit::protocol::properties::{Kind, Subject};
 

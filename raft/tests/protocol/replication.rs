@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_consensus_api::{
     Engine, Entry, EntryKind, Event, FlowLimits, Generation, Index, Lane, Message as _, NodeId,
-    Outcome, ReadRound, Refusal, Role,
+    Outcome, Refusal, Role,
 };
+use quorate_engine::ReadRound;
 use quorate_raft::{Body, Term};
 use quorate_testkit::protocol::timing;
 

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{
-    Engine, Entry, Event, Generation, Index, Membership, NodeId, ReadRound,
-};
+use quorate_consensus_api::{Engine, Entry, Event, Generation, Index, Membership, NodeId};
+use quorate_engine::ReadRound;
 use quorate_raft::Body;
 
 use crate::Cluster;

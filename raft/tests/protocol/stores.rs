@@ -1,9 +1,8 @@
 //! Tests of how a leader records the stores of the members. A *store* is a node's disk, identified
 //! by a random ID.
 
-use quorate_consensus_api::{
-    Engine, Event, Index, MembershipChange, NodeId, Outcome, Role, StoreId, TransferRequest,
-};
+use quorate_consensus_api::{Engine, Event, Index, NodeId, Outcome, Role, StoreId};
+use quorate_engine::{MembershipChange, TransferRequest};
 
 use crate::Cluster;
 

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{Engine, Outcome, Role, TransferRequest};
+use quorate_consensus_api::{Engine, Outcome, Role};
+use quorate_engine::TransferRequest;
 use quorate_raft::{Body, RaftConfig};
 use quorate_testkit::protocol::timing;
 

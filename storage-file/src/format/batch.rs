@@ -10,8 +10,8 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Index, Op};
+use quorate_mutation::mutated;
 
 use crate::format::decode_error::DecodeError;
 use crate::format::operation::{self, DecodedOp, LogId, LogOp, Seed};

@@ -17,9 +17,9 @@ use std::io;
 use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut};
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{StorageError, StoreId};
+use quorate_mutation::mutated;
+use quorate_text::program_name;
 
 use crate::disk::Folder;
 

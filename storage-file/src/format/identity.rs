@@ -7,8 +7,8 @@ use std::io;
 use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut};
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{Identity, NodeId, StorageError, StoreId};
+use quorate_text::program_name;
 
 use crate::disk::Folder;
 use crate::error::{DamagedLog, ReadError};

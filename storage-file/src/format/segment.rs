@@ -8,8 +8,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, BufMut};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{StorageError, StoreId};
+use quorate_lock::lock;
 
 use crate::disk::{File, Folder};
 use crate::error::{DamagedLog, ReadError};

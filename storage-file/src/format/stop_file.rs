@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use bytes::{Buf, BufMut};
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{ChangePosition, GroupId, Index, StopRecord, StoreId};
+use quorate_text::program_name;
 
 pub(crate) const FILE: &str = "STOPPED";
 const MAGIC: [u8; 8] = *b"QRMSTOP\n";

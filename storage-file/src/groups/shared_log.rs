@@ -10,9 +10,9 @@ use std::task::Waker;
 
 use futures::channel::oneshot;
 use futures::task::AtomicWaker;
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Batch, DiskSpace, StorageError, StoreId, WriteSeq};
+use quorate_lock::lock;
+use quorate_mutation::mutated;
 
 use super::snapshots::{self, SnapshotDirectories};
 use crate::format::operation::{LogId, LogOp};

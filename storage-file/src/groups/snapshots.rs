@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
 use futures::channel::oneshot;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     GroupId, IncomingSnapshot, Index, SnapshotMark, SnapshotReader, SnapshotStorage,
     SnapshotWriter, StorageError, StoreId,
 };
+use quorate_lock::lock;
 
 use super::shared_log::SharedLog;
 use crate::disk::Folder;

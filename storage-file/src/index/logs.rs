@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{GroupId, LogSummary, Op};
+use quorate_mutation::mutated;
 
 use crate::format::batch::Section;
 use crate::format::operation::{LogId, LogOp};

@@ -13,8 +13,8 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::thread::{self, ScopedJoinHandle};
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Index, LogSummary, Op, SnapshotMark, StorageError, StoreId};
+use quorate_mutation::mutated;
 
 use crate::disk::Folder;
 use crate::error::{DamageKind, DamagedLog, ReadError};

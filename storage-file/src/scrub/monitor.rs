@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use super::Target;
 use super::stop::Stop;

@@ -3,7 +3,7 @@
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::{ignore_poison, lock};
+use quorate_lock::{ignore_poison, lock};
 
 /// A flag that is set once, when the log is closed.
 #[derive(Default)]

@@ -4,14 +4,13 @@
 //! read. A fault therefore counts only if the file is still needed *after* the fault was seen. The
 //! needed bytes of a needed file never change.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Index, StorageError};
+use quorate_lock::lock;
 
 use super::Target;
 use super::paced_file::{Pace, PacedFile};

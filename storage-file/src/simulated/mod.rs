@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_consensus_api::Prng;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::disk::{Folder, Volume};
 use contents::Contents;

@@ -11,10 +11,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_consensus_api::CorruptionRemedy;
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::{Generation, Index, Membership, SnapshotMark, StorageError};
+use quorate_consensus_api::{
+    CorruptionRemedy, Generation, Index, Membership, SnapshotMark, StorageError,
+};
 use quorate_durable::internal::SYNC_BYTES;
+use quorate_mutation::mutated;
 
 use crate::disk::{File, Folder, is_full};
 use crate::snapshots::room::Room;

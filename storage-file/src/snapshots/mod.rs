@@ -23,21 +23,20 @@ mod directory;
 mod file;
 mod room;
 
-use std::fmt;
-use std::io;
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::{fmt, io};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     Identity, IncomingSnapshot, Index, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
     SnapshotStorage, SnapshotWriter, StorageError, StoreId,
 };
+use quorate_lock::lock;
+use quorate_mutation::mutated;
 
 use crate::damage::{Fault, Subject};
 use crate::disk::Folder;

@@ -1,16 +1,15 @@
 //! [`Repair`]: the subcommands that apply an operator's decision to the log of a stopped node, so
 //! that its service needs no option for it.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::Subcommand;
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{
     ClusterName, EngineName, Identity, Incarnation, NodeId, StartError, StorageError, StoreId,
 };
+use quorate_text::program_name;
 use serde_json::json;
 
 use super::print;

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_consensus_api::internal::{ignore_poison, lock};
 use quorate_consensus_api::{Batch, WriteSeq};
+use quorate_lock::{ignore_poison, lock};
 
 use crate::format::operation::{LogOp, Seed};
 use crate::write::write_group::WriteGroup;

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::disk::{File, Folder, is_full};
 use crate::format::segment::{self, UNFINISHED};

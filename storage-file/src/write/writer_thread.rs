@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_consensus_api::StorageError;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tracing::Span;
 
 use crate::io_thread::catch_panic;

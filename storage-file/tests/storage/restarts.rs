@@ -1,11 +1,10 @@
 //! Tests the cost of a start: it does not wait for preallocation, and leaves no extra files.
 
-use std::sync::Mutex;
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Batch, Index, LogStorage};
+use quorate_lock::lock;
 use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 

@@ -8,7 +8,9 @@
 
 use std::time::Duration;
 
-use crate::{Index, Membership, MembershipError, NodeId, Time, Timing, UnhashedTime};
+use quorate_consensus_api::{
+    Index, Membership, MembershipError, NodeId, Time, Timing, UnhashedTime,
+};
 
 /// The catch-up progress of the members that a membership change promotes to voters (Ongaro's
 /// thesis, section 4.2.1).
@@ -164,8 +166,9 @@ impl CatchUp {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus_api::StoreId;
+
     use super::*;
-    use crate::StoreId;
 
     const LEADER: NodeId = NodeId(1);
     const NEW: NodeId = NodeId(4);

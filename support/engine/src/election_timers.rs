@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::{Membership, NodeId, Prng, Time, Timing};
+use quorate_consensus_api::{Membership, NodeId, Prng, Time, Timing};
 
 /// The election and contact timers of a member, for engines that have a leader.
 ///
@@ -72,7 +72,7 @@ impl Succession {
 
 impl ElectionTimers {
     /// Creates the timers of a member that starts at `now` and waits for a leader. `seed` is
-    /// [`Setup::seed`](crate::Setup::seed).
+    /// [`Setup::seed`](quorate_consensus_api::Setup::seed).
     pub fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
         let timeout = timing.election_timeout_max;
         let random = Prng::of(seed, node);
@@ -297,18 +297,5 @@ impl ElectionTimers {
             Some(false) if !self.is_long_ago(contact) => None,
             reachable => reachable,
         }
-    }
-}
-
-const MILLION: u32 = 1_000_000;
-
-impl Timing {
-    /// Returns the duration of a leader's lease, measured on the leader's clock, or `None` if
-    /// `drift_ppm_max` is `None` (leases are off).
-    ///
-    /// The duration assumes that followers elect no other leader for the minimum election timeout,
-    /// and that clocks drift apart by at most `drift_ppm_max` parts per million.
-    pub fn lease(&self, drift_ppm_max: Option<u32>) -> Option<Duration> {
-        drift_ppm_max.map(|drift| self.election_timeout_min / MILLION * (MILLION - drift))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use crate::{Index, Time, Timing};
+use quorate_consensus_api::{Index, Time, Timing};
 
 /// The timer of a leader's periodic heartbeats.
 ///

@@ -6,7 +6,9 @@
 //!
 //! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
-use crate::{Effects, Generation, NodeId, Refusal, Time, Timing, TransferRequest, UnhashedTime};
+use quorate_consensus_api::{Effects, Generation, NodeId, Refusal, Time, Timing, UnhashedTime};
+
+use crate::TransferRequest;
 
 /// The state of a leadership transfer on the old leader, with the request that waits for the
 /// outcome (Ongaro's thesis, section 3.10).
@@ -187,8 +189,9 @@ impl LeadershipTransfer {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus_api::{Incarnation, Outcome, ProposalId};
+
     use super::*;
-    use crate::{Incarnation, Outcome, ProposalId};
 
     const THIS: NodeId = NodeId(1);
     const TARGET: NodeId = NodeId(2);

@@ -9,10 +9,11 @@
 
 use std::time::Duration;
 
-use crate::{
-    CatchUp, Effects, Generation, Index, Membership, NodeId, Outcome, ProposalId, Refusal, Time,
-    Timing,
+use quorate_consensus_api::{
+    Effects, Generation, Index, Membership, NodeId, Outcome, ProposalId, Refusal, Time, Timing,
 };
+
+use crate::CatchUp;
 
 /// The state of the membership change that a leader is executing, if any (Ongaro's thesis, chapter
 /// 4).
@@ -133,7 +134,7 @@ impl MembershipChange {
     }
 
     /// Records the applied index of a learner. See
-    /// [`Engine::record_applied`](crate::Engine::record_applied).
+    /// [`Engine::record_applied`](quorate_consensus_api::Engine::record_applied).
     pub fn record_applied(&mut self, member: NodeId, applied: Index) {
         self.applied.retain(|(learner, _)| *learner != member);
         self.applied.push((member, applied));
@@ -241,8 +242,9 @@ impl MembershipChange {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus_api::Incarnation;
+
     use super::*;
-    use crate::Incarnation;
 
     const LEADER: NodeId = NodeId(1);
     const REQUEST: ProposalId = ProposalId {

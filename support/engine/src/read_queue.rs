@@ -7,14 +7,16 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::mutation::mutated;
-use crate::{Effects, Index, ReadId, Refusal, Time, UnhashedTime};
+use quorate_consensus_api::{Effects, Index, ReadId, Refusal, Time, UnhashedTime, wire};
+use quorate_mutation::mutated;
 
 /// A sequence number for the reads of a leader's term. A message carries the newest number and its
 /// response echoes the number, so a response confirms exactly the reads that began before the
 /// message was sent.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ReadRound(pub u64);
+
+wire!(ReadRound { 0 });
 
 /// A leader's pending linearizable reads, which wait for a quorum to confirm the leadership (read
 /// index; Ongaro's thesis, section 6.4).

@@ -9,11 +9,11 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
-use crate::mutation::mutated;
-use crate::{
+use quorate_consensus_api::{
     Effects, Entry, Generation, Index, Invariants, LogSummary, Membership, Op, Run, SnapshotMark,
     Time, Timing, UnhashedTime, WriteSeq,
 };
+use quorate_mutation::mutated;
 
 /// An engine's view of its log: a [`LogSummary`] and the index up to which the log is durable.
 ///
@@ -280,8 +280,9 @@ impl Hash for TrackedLog {
 mod tests {
     use std::ops::RangeInclusive;
 
+    use quorate_consensus_api::{EntryKind, LogTime, NodeId, ProposalId};
+
     use super::*;
-    use crate::{EntryKind, LogTime, NodeId, ProposalId};
 
     const GENERATION: Generation = Generation::new(1, NodeId(1));
 

@@ -5,7 +5,7 @@
 //!
 //! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
-use crate::{Effects, Generation, NodeId, Outcome, ProposalId, Refusal};
+use quorate_consensus_api::{Effects, Generation, NodeId, Outcome, ProposalId, Refusal};
 
 /// A request to transfer leadership to another member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -113,8 +113,9 @@ impl TransferRequest {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus_api::Incarnation;
+
     use super::*;
-    use crate::Incarnation;
 
     const THIS: NodeId = NodeId(1);
     const GENERATION: Generation = Generation::new(3, THIS);

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::{FlowLimits, Index, StartError};
+use quorate_consensus_api::{FlowLimits, Index};
 
 /// The flow control window of a peer: the frames of entries that were sent but not yet
 /// acknowledged, oldest first.
@@ -97,22 +97,5 @@ impl Window {
             "the bytes in flight are within the limit, except for the last frame"
         );
         3
-    }
-}
-
-impl FlowLimits {
-    /// Checks that the limits allow at least one frame.
-    ///
-    /// # Errors
-    /// Returns [`StartError::Options`] if a limit on the frames or bytes in flight is 0.
-    pub fn check(&self) -> Result<(), StartError> {
-        if self.inflight_frames_max == 0 || self.inflight_bytes_max == 0 {
-            let problem = "must be greater than zero, or nothing is ever sent";
-            return Err(StartError::Options {
-                field: "flow",
-                problem: problem.into(),
-            });
-        }
-        Ok(())
     }
 }

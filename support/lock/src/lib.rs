@@ -7,6 +7,13 @@
 //! The locks of `parking_lot` have no poisoning, but public types that contain them would no longer
 //! be `UnwindSafe`.
 
+// This crate is pure: `clippy.toml` lists what it must not use.
+#![deny(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
+
 use std::sync::{LockResult, Mutex, MutexGuard, PoisonError};
 
 /// Locks a mutex, even if a thread has panicked while it held the lock.

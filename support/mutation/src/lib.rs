@@ -7,6 +7,13 @@
 //! enabled at run time: for a thread by `mutate`, or for the process by the environment variable
 //! `QUORATE_MUTATION`. `tests/mutations/catalogue.rs` lists all bugs.
 
+// This crate is pure: `clippy.toml` lists what it must not use.
+#![deny(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
+
 /// Returns whether the named bug is enabled, which is never the case without the feature
 /// `mutations`.
 #[cfg(not(feature = "mutations"))]
@@ -54,4 +61,24 @@ mod switches {
         NAME.get_or_init(|| std::env::var("QUORATE_MUTATION").ok())
             .as_deref()
     }
+}
+
+/// Defines the module `mutation` of an extension. Its switch `ON` exists only in the extension's
+/// unit tests, so that no other crate needs a feature for the extension's bugs.
+#[macro_export]
+macro_rules! mutation_module {
+    () => {
+        mod mutation {
+            #[cfg(not(test))]
+            pub(crate) use $crate::mutated;
+
+            #[cfg(test)]
+            thread_local!(pub(crate) static ON: std::cell::Cell<Option<&'static str>> = Default::default());
+
+            #[cfg(test)]
+            pub(crate) fn mutated(name: &str) -> bool {
+                ON.get() == Some(name)
+            }
+        }
+    };
 }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use futures::FutureExt;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
 

@@ -1,15 +1,14 @@
 //! [`Incoming`]: a source of accepted connections.
 
-use std::fmt;
 use std::future::pending;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Mutex;
 use std::time::Duration;
+use std::{fmt, io};
 
 use futures::stream::{BoxStream, Stream, StreamExt, empty, poll_fn};
-use quorate_consensus_api::internal::ignore_poison;
+use quorate_lock::ignore_poison;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc::{self, error::TrySendError};

@@ -66,7 +66,7 @@ pub use dialer::{Dialer, SharedDialer, TcpDialer};
 pub use incoming::{Incoming, IncomingSender};
 pub use log_throttle::LogThrottle;
 #[doc(inline)]
-pub use quorate_consensus_api::internal::printable;
+pub use quorate_text::printable;
 pub use refusal_log::RefusalLog;
 pub use resolver::{Resolver, SystemResolver};
 pub use secret::{Key, PROOF_BYTES, Secret, Side};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
+use quorate_retry::Backoff;
 use tokio::time::Instant;
 
 /// Initial interval between log lines of the same subject; doubles with each line.

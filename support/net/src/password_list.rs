@@ -6,7 +6,7 @@ use std::{fmt, io, iter};
 
 use hmac::digest::CtOutput;
 use hmac::{Hmac, KeyInit, Mac};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use sha2::Sha256;
 
 use crate::secret_file::{SecretFile, printable_path};

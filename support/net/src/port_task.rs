@@ -6,7 +6,7 @@ use std::task::Poll;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tracing::{debug, warn};
 
 use crate::log_throttle::LogThrottle;

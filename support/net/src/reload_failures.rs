@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard};
 
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::LogThrottle;
 

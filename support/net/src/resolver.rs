@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{Mutex, MutexGuard};
-use std::thread;
+use std::{io, thread};
 
 use async_trait::async_trait;
 use quorate_consensus_api::Address;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::sync::oneshot;
 
 /// Resolves the addresses of peers. The default uses the system resolver (DNS and the hosts file)

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_consensus_api::TransportError;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use sha2::{Digest, Sha256};
 
 use crate::secret_file::{SecretFile, Secrets, printable_path};

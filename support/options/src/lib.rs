@@ -1,59 +1,18 @@
-//! The [`options!`](crate::options) macro, which declares a configuration struct with the default
-//! and the valid range of each option, and [`OptionError`].
+//! The [`options!`] macro, which declares a configuration struct with the default
+//! and the valid range of each option.
+
+// This crate is pure: `clippy.toml` lists what it must not use.
+#![deny(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
 
 use std::any::Any;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use thiserror::Error;
-
-use crate::{Error, StartError, TransportError};
-
-/// The error for an option that is out of range or conflicts with another option. Nothing was
-/// started.
-#[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the option {option} {problem}")]
-#[non_exhaustive]
-pub struct OptionError {
-    /// The option's name.
-    pub option: &'static str,
-    /// The option's value, and the values allowed.
-    pub problem: String,
-}
-
-impl OptionError {
-    /// Creates an error. `problem` continues the sentence "the option `option` ..." with the actual
-    /// value and the allowed values.
-    pub fn new(option: &'static str, problem: impl Into<String>) -> Self {
-        Self {
-            option,
-            problem: problem.into(),
-        }
-    }
-}
-
-impl From<OptionError> for StartError {
-    fn from(OptionError { option, problem }: OptionError) -> Self {
-        Self::Options {
-            field: option,
-            problem: problem.into(),
-        }
-    }
-}
-
-impl From<OptionError> for TransportError {
-    fn from(OptionError { option, problem }: OptionError) -> Self {
-        Self(format!("the transport's option {option} {problem}"))
-    }
-}
-
-impl From<OptionError> for Error {
-    fn from(error: OptionError) -> Self {
-        Self::Refused {
-            reason: error.to_string(),
-        }
-    }
-}
+pub use quorate_consensus_api::OptionError;
 
 /// An option value that can be range-checked: a count, a size in bytes, or a duration in
 /// nanoseconds.
@@ -156,7 +115,7 @@ pub struct OptionField<C> {
 /// ```
 /// use std::time::Duration;
 ///
-/// quorate_consensus_api::options! {
+/// quorate_options::options! {
 ///     /// The configuration of a cache.
 ///     #[derive(Clone, Debug)]
 ///     pub struct CacheConfig {
@@ -188,7 +147,6 @@ pub struct OptionField<C> {
 ///
 /// Units are ns, us, ms, s, min, h, days, and KiB, MiB, GiB, TiB; a count has none. An `Option` may
 /// always be `None`.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! options {
     (
@@ -218,8 +176,8 @@ macro_rules! options {
         impl $name {
             /// All options, in the order of their declaration.
             #[doc(hidden)]
-            pub const FIELDS: &'static [$crate::internal::OptionField<Self>] = &[$(
-                $crate::internal::OptionField {
+            pub const FIELDS: &'static [$crate::OptionField<Self>] = &[$(
+                $crate::OptionField {
                     name: stringify!($option),
                     description: concat!($($crate::option_description!($($doc)*)),*),
                     values: $crate::option_words!($default $range),
@@ -281,7 +239,7 @@ macro_rules! option_default {
     ([false]) => { false };
     ([true]) => { true };
     ([$number:literal $($unit:ident)?]) => {
-        $crate::internal::Amount::of($crate::option_amount!($number $($unit)?))
+        $crate::Amount::of($crate::option_amount!($number $($unit)?))
     };
     ([$value:expr]) => { $value };
 }
@@ -291,7 +249,7 @@ macro_rules! option_default {
 macro_rules! option_check {
     ($self:ident $option:ident $default:tt [any]) => {};
     ($self:ident $option:ident $default:tt $range:tt) => {
-        $crate::internal::check_amount(
+        $crate::check_amount(
             stringify!($option),
             &$self.$option,
             &$crate::option_range!($range),
@@ -306,7 +264,7 @@ macro_rules! option_choose {
     ($self:ident $choose:ident $option:ident [any]) => {};
     ($self:ident $choose:ident $option:ident $range:tt) => {
         if let Some(amount) = $choose(stringify!($option), $crate::option_range!($range)) {
-            $self.$option = $crate::internal::Amount::of(amount);
+            $self.$option = $crate::Amount::of(amount);
         }
     };
 }

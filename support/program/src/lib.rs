@@ -64,4 +64,6 @@ pub use exit_message::{print_error, report_error};
 pub use id::node_id;
 pub use logging::{LogFormat, LogOptions, Logging};
 #[doc(inline)]
-pub use quorate_consensus_api::internal::{Explain, Explanation, printable};
+pub use quorate_consensus_api::internal::{Explain, Explanation};
+#[doc(inline)]
+pub use quorate_text::printable;

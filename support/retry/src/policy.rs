@@ -3,9 +3,11 @@
 use std::mem;
 use std::time::Duration;
 
-use crate::primitives::time::Time;
-use crate::retry::backoff::Backoff;
-use crate::retry::failures::{FailureKind, Failures, RetryError, RetrySafety};
+use quorate_consensus_api::Time;
+
+use crate::FailureKind;
+use crate::backoff::Backoff;
+use crate::failures::{Failures, RetryError, RetrySafety};
 
 /// The retry state of a request. After each failed attempt, the caller calls
 /// [`record`](Self::record), sleeps for the returned delay, and sends the next attempt.

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::primitives::time::Time;
-use crate::retry::failures::FailureKind;
+use quorate_consensus_api::Time;
+
+use crate::FailureKind;
 
 /// The time for which a target is avoided, as a multiple of the time that its failed attempt took.
 /// A target that stays slow then costs a caller less than 10% of its time.

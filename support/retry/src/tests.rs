@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_consensus_api::{Error, Index, Prng, SessionId, Time};
+
 use super::backoff::Backoff;
-use super::failures::{FailureKind, Failures, RetrySafety};
+use super::failures::{Failures, RetrySafety};
 use super::policy::Retry;
-use crate::{Error, Index, Prng, SessionId, Time};
+use crate::FailureKind;
 
 const BACKOFF: Backoff = Backoff::new(millis(10), millis(50));
 const UNKNOWN: Error = Error::outcome_unknown("the connection broke");

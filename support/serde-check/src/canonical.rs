@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 /// Returns the digest of `value`. The order of a map's entries and of a `HashSet`'s items is
 /// ignored; any other difference changes it.
-pub(crate) fn digest<T: Serialize + ?Sized>(value: &T) -> Result<[u8; 32], Unserializable> {
+pub fn digest<T: Serialize + ?Sized>(value: &T) -> Result<[u8; 32], Unserializable> {
     let mut hasher = Hasher::default();
     hasher.value(value)?;
     Ok(hasher.sha.finalize().into())
@@ -23,7 +23,7 @@ pub(crate) fn digest<T: Serialize + ?Sized>(value: &T) -> Result<[u8; 32], Unser
 /// The error of a value's `Serialize` implementation.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Unserializable(String);
+pub struct Unserializable(String);
 
 impl ser::Error for Unserializable {
     fn custom<T: Display>(message: T) -> Self {

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 /// Time that a suite waits for an expected event.
 pub const TIMEOUT: Duration = Duration::from_secs(10);

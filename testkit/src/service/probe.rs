@@ -11,13 +11,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use quorate_consensus_api::internal::{Cancellation, PayloadSchema};
 use quorate_consensus_api::{
     ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, StateMachine,
 };
+use quorate_serde_check::PayloadSchema;
 
 use super::Program;
 use super::drive::Drive;

@@ -14,9 +14,9 @@ use quorate::config::ClientListenerConfig;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Index, Payload, SerdeSnapshot};
 use quorate::{ApplyContext, ClientListener, Error, Node, Queryable, ReadLevel, StateMachine};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
+use quorate_tests::wait::eventually;
 use serde::{Deserialize, Serialize};
-use tests::wait::eventually;
 use tokio::sync::Semaphore;
 
 use crate::services::site::Site;

@@ -9,8 +9,8 @@ use quorate::{
     ApplyContext, ClientListener, FileLog, Node, NodeId, Queryable, StateMachine,
     snapshot_with_serde,
 };
+use quorate_tests::{ClusterSetup, lone_node};
 use serde::{Deserialize, Serialize};
-use tests::{ClusterSetup, lone_node};
 use tokio::io::{AsyncReadExt, copy, duplex};
 use tokio::join;
 use tokio::net::{TcpListener, TcpStream};

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use quorate::backup::RestoreListener;
 use quorate::client::ClientAccess;
 use quorate::config::ClientListenerConfig;
-use tests::lone_node;
-use tests::ports::free_ports;
+use quorate_tests::lone_node;
+use quorate_tests::ports::free_ports;
 use tokio::net::TcpStream;
 
 use super::served::Counter;

@@ -7,12 +7,12 @@ use quorate::client::{
 };
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use tests::authority::Authority;
+use quorate_tests::authority::Authority;
 use tokio::net::TcpListener;
 
 use super::served::{Counter, LONG, Served};
 
-tests::on_every_engine! { tests::each: clients_and_operators_use_tls }
+quorate_tests::on_every_engine! { quorate_tests::each: clients_and_operators_use_tls }
 
 fn clients_and_operators_use_tls<E: Engine>() {
     super::run(encrypted::<E>);

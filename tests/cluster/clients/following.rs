@@ -16,10 +16,10 @@ use quorate::client::{
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::{Client, ClientListener, Node, NodeConfig, NodeId};
-use tests::duplex_network::DuplexNetwork;
-use tests::sum::{Sum, read_sum};
-use tests::wait::eventually;
-use tests::{ClusterSetup, TestCluster};
+use quorate_tests::duplex_network::DuplexNetwork;
+use quorate_tests::sum::{Sum, read_sum};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, TestCluster};
 use tokio::io::{copy_bidirectional, duplex};
 use tokio::time::sleep;
 
@@ -429,11 +429,11 @@ pub(crate) async fn client_of_group_finds_its_hosts_until_it_gets_list<E: Engine
 #[cfg(feature = "tls")]
 mod encrypted {
     use quorate::client::{ClientTls, ListenerTls};
-    use tests::authority::Authority;
+    use quorate_tests::authority::Authority;
 
     use super::*;
 
-    tests::on_every_engine! { tests::each: advertised_host_is_server_name }
+    quorate_tests::on_every_engine! { quorate_tests::each: advertised_host_is_server_name }
 
     fn advertised_host_is_server_name<E: Engine>() {
         super::super::run(async || {

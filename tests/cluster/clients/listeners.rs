@@ -9,7 +9,7 @@ use quorate::engine::Engine;
 use quorate::machine::{Index, Payload, SessionId};
 use quorate::storage::SessionOp;
 use quorate::{Client, Error, ReadLevel};
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -265,7 +265,7 @@ pub(crate) async fn idle_connection_has_keepalive<E: Engine>() {
     let stream = connected(&cluster).await;
     #[cfg(target_os = "linux")]
     eventually("the connection has a keepalive timer", async || {
-        tests::keepalive::is_probed(cluster.address(1), stream.local_addr().unwrap())
+        quorate_tests::keepalive::is_probed(cluster.address(1), stream.local_addr().unwrap())
     })
     .await;
 }

@@ -16,10 +16,10 @@ mod served;
 mod streams;
 
 fn run(test: impl AsyncFnOnce()) {
-    tests::in_time(240 + exactly_once::duration().as_secs(), test());
+    quorate_tests::in_time(240 + exactly_once::duration().as_secs(), test());
 }
 
-tests::on_every_engine! { tests::mount:
+quorate_tests::on_every_engine! { quorate_tests::mount:
     abandoned_queries {
         dropped_remote_query_does_not_run,
         query_of_closed_connection_at_request_limit_does_not_run,
@@ -66,7 +66,7 @@ tests::on_every_engine! { tests::mount:
 mod on_streams {
     use super::*;
 
-    tests::on_every_engine! { tests::mount:
+    quorate_tests::on_every_engine! { quorate_tests::mount:
         streams {
             member_is_added_and_moved_by_url,
             hosts_serve_groups_on_in_memory_streams,

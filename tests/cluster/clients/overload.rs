@@ -9,8 +9,8 @@ use quorate::config::ClientListenerConfig;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{ApplyContext, Error, Queryable, StateMachine, snapshot_with_serde};
+use quorate_tests::lone_node;
 use serde::{Deserialize, Serialize};
-use tests::lone_node;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -10,9 +10,9 @@ use quorate::engine::Engine;
 use quorate::{
     ApplyContext, Client, ClientListener, Node, Queryable, StateMachine, snapshot_with_serde,
 };
+use quorate_tests::ports::free_ports;
+use quorate_tests::{ClusterSetup, TestCluster};
 use serde::{Deserialize, Serialize};
-use tests::ports::free_ports;
-use tests::{ClusterSetup, TestCluster};
 
 /// A counter whose query returns its value.
 #[derive(Clone, Default, Serialize, Deserialize)]

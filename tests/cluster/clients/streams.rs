@@ -14,9 +14,9 @@ use quorate::client::{
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::{Client, ClientListener, Node, NodeId, Tcp};
-use tests::duplex_network::DuplexNetwork;
-use tests::sum::Sum;
-use tests::{ClusterSetup, lone_node};
+use quorate_tests::duplex_network::DuplexNetwork;
+use quorate_tests::sum::Sum;
+use quorate_tests::{ClusterSetup, lone_node};
 use tokio::io::{AsyncReadExt, duplex};
 
 fn secret(byte: u8) -> Secret {
@@ -181,7 +181,10 @@ pub(crate) async fn unix_socket_admits_only_secret_and_tls<E: Engine>() {
             .to_string()
     };
     #[cfg(feature = "tls")]
-    let (authority, plaintext) = (tests::authority::Authority::default(), credentials.clone());
+    let (authority, plaintext) = (
+        quorate_tests::authority::Authority::default(),
+        credentials.clone(),
+    );
     #[cfg(feature = "tls")]
     let (access, unnamed, credentials) = {
         let [certificate, key] = authority.issue(&["node-1.example"]);

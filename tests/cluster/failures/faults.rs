@@ -13,8 +13,8 @@ use quorate::runtime::Role;
 use quorate::storage::{Identity, Recovered, Simple, SimpleLog, StorageError};
 use quorate::{Error, FileLog, Node, NodeConfig};
 use quorate_testkit::simulator::Image;
-use tests::nodes::wait_until_stopped;
-use tests::wait::eventually;
+use quorate_tests::nodes::wait_until_stopped;
+use quorate_tests::wait::eventually;
 
 use crate::harness::ledger::{
     FATAL, Ledger, SLOW, in_memory, leader, ledgers, number, single_node,

@@ -10,8 +10,8 @@ use quorate::engine::Engine;
 use quorate::{Error, FileLog, Node, NodeConfig, NodeId, Status};
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::internal::faulty::FaultPlan;
-use tests::TestCluster;
-use tests::wait::eventually;
+use quorate_tests::TestCluster;
+use quorate_tests::wait::eventually;
 use tokio::time::timeout;
 
 use crate::harness::ledger::{Ledger, ledgers, number, single_node};

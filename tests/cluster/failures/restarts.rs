@@ -4,7 +4,7 @@ use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::storage::LogStorage;
 use quorate::{Error, Node, NodeConfig};
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 
 use crate::harness::ledger::{Ledger, ledgers, number};
 

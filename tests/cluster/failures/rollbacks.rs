@@ -5,10 +5,10 @@ use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::{FileLog, Node, NodeId};
-use tests::nodes::wait_until_stopped;
-use tests::sum::{Sum, count_to};
-use tests::wait::eventually;
-use tests::{ClusterSetup, copy_directory, short_segments};
+use quorate_tests::nodes::wait_until_stopped;
+use quorate_tests::sum::{Sum, count_to};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, copy_directory, short_segments};
 
 const IDS: [u64; 3] = [1, 2, 3];
 

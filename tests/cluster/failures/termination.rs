@@ -15,9 +15,9 @@ use quorate::local::LocalTransport;
 use quorate::machine::Index;
 use quorate::transport::SystemClock;
 use quorate::{Error, FileLog, NodeConfig, NodeId, Status};
-use tests::nodes::wait_until_stopped;
-use tests::wait::eventually;
-use tests::{ClusterSetup, NodeBuilder, TestCluster, short_segments};
+use quorate_tests::nodes::wait_until_stopped;
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, NodeBuilder, TestCluster, short_segments};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate::engine::Engine;
-use tests::TestCluster;
-use tests::links::Links;
-use tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::TestCluster;
+use quorate_tests::links::Links;
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
 use tokio::time::sleep;
 
 use super::ledger::{Ledger, ledgers, number};

@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate::engine::Engine;
 use quorate::storage::LogStorage;
 use quorate::{Error, Node, NodeConfig, NodeId};
-use tests::ClusterSetup;
-pub(crate) use tests::ledger::{FATAL, Ledger, SLOW};
+use quorate_tests::ClusterSetup;
+pub(crate) use quorate_tests::ledger::{FATAL, Ledger, SLOW};
 
 /// Returns a command that appends `number`.
 pub(crate) fn number(number: u64) -> (u64, Vec<u8>) {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate::engine::Engine;
 use quorate::transport::Peers;
 use quorate::{Error, FileLog, Node, NodeConfig, NodeId, Raft, Tcp};
-use tests::wait::eventually;
-use tests::{ClusterSetup, TcpNetwork, stop};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, TcpNetwork, stop};
 use tokio::time::timeout;
 
 use crate::harness::ledger::{Ledger, ledgers, number};

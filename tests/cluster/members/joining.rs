@@ -3,7 +3,7 @@
 use quorate::Status;
 use quorate::engine::Engine;
 use quorate::transport::{ConnectionState, Peers};
-use tests::TcpNetwork;
+use quorate_tests::TcpNetwork;
 
 use crate::harness::ledger::{Ledger, ledgers, number};
 

@@ -11,8 +11,8 @@ use quorate::local::MemoryLog;
 use quorate::runtime::Role;
 use quorate::{Error, Node, NodeConfig, NodeId, Status};
 use quorate_testkit::protocol::voters;
-use tests::nodes::wait_for_agreed_version;
-use tests::wait::eventually;
+use quorate_tests::nodes::wait_for_agreed_version;
+use quorate_tests::wait::eventually;
 use tokio::task::JoinHandle;
 
 use crate::harness::ledger::{Ledger, led_by_node_1, ledgers, number, refusal, single_node};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate::machine::{Failure, Snapshot};
 use quorate::{ApplyContext, Node, StateMachine};
-use tests::sum::Sum;
+use quorate_tests::sum::Sum;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -131,7 +131,7 @@ async fn virtual_time_waits_for_snapshot_threads() {
         });
         begun.recv().unwrap();
         assert!(
-            tokio::time::timeout(tests::virtual_clock::NEVER, woken)
+            tokio::time::timeout(quorate_tests::virtual_clock::NEVER, woken)
                 .await
                 .is_ok()
         );

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use quorate::transport::Transport;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
-use tests::proxy::Wire;
-use tests::watched::Watched;
+use quorate_tests::proxy::Wire;
+use quorate_tests::watched::Watched;
 
 /// The totals over all members and clients.
 #[derive(Debug)]

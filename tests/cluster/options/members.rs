@@ -12,9 +12,9 @@ use quorate::{FileLog, NodeConfig};
 use quorate_node::internal::NodeConfigInternals;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_testkit::Random;
-use tests::virtual_clock::{NEVER, VirtualClock};
-use tests::watched::Watched;
-use tests::{ClusterSetup, TestCluster};
+use quorate_tests::virtual_clock::{NEVER, VirtualClock};
+use quorate_tests::watched::Watched;
+use quorate_tests::{ClusterSetup, TestCluster};
 use tokio::time::{sleep, timeout};
 
 use super::awaited::{Awaited, await_apply_threads};
@@ -317,7 +317,7 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
 /// Returns the error with which a node refuses to start with these options.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: NodeConfig, engine: E::Options) -> String {
-    let node = tests::lone_node("options", Awaited::new())
+    let node = quorate_tests::lone_node("options", Awaited::new())
         .engine::<E>()
         .engine_options(engine);
     node.config(options)

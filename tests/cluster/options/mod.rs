@@ -13,7 +13,7 @@ use members::{
     cluster_with_options_at_range_bounds_works, cluster_with_random_valid_options_works,
 };
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     #[ignore = "takes long"] cluster_with_options_at_range_bounds_works,
     #[ignore = "takes long"] cluster_with_random_valid_options_works,
 }

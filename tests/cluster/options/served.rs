@@ -13,8 +13,8 @@ use quorate::transport::Peers;
 use quorate::{
     ApplyContext, Client, FileLog, Node, NodeConfig, Queryable, StateMachine, snapshot_with_serde,
 };
+use quorate_tests::{ClusterSetup, TcpNetwork};
 use serde::{Deserialize, Serialize};
-use tests::{ClusterSetup, TcpNetwork};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -288,4 +288,4 @@ fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
     assert_none(&problems);
 }
 
-tests::on_every_engine! { tests::each: clients_with_options_at_range_bounds_are_served }
+quorate_tests::on_every_engine! { quorate_tests::each: clients_with_options_at_range_bounds_are_served }

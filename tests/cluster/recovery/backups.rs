@@ -15,10 +15,10 @@ use quorate::storage::{LogStorage, SessionOp, StorageError};
 use quorate::{
     ApplyContext, Error, FileLog, NodeConfig, NodeId, StateMachine, snapshot_with_serde,
 };
+use quorate_tests::wait::eventually;
+use quorate_tests::watched::Watched;
+use quorate_tests::{ClusterSetup, stop};
 use serde::{Deserialize, Serialize};
-use tests::wait::eventually;
-use tests::watched::Watched;
-use tests::{ClusterSetup, stop};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 

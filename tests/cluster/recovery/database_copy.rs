@@ -5,9 +5,9 @@ use std::path::Path;
 
 use quorate::offline::{DatabaseCopy, NewMember, OfflineError, Survivor};
 use quorate::{FileLog, NodeId};
-use tests::lone_node;
-use tests::strace::check_directory_creation;
-use tests::sum::Sum;
+use quorate_tests::lone_node;
+use quorate_tests::strace::check_directory_creation;
+use quorate_tests::sum::Sum;
 use tokio::runtime::Runtime;
 
 /// Recovers a cluster of one member, and copies its state directory to `destination`.

@@ -4,7 +4,7 @@ use quorate::admin::change_engine;
 use quorate::engine::{AutoEngine, DefaultEngine, Engine};
 use quorate::machine::Index;
 use quorate::{FileLog, MultiPaxos, Node, Raft};
-use tests::{ClusterSetup, stop};
+use quorate_tests::{ClusterSetup, stop};
 
 use crate::harness::ledger::{Ledger, ledgers, number};
 

@@ -12,9 +12,9 @@ use quorate::machine::{Payload, SessionId};
 use quorate::runtime::{ClusterId, SessionAnswer};
 use quorate::storage::SessionOp;
 use quorate::{Error, FileLog, Node, NodeConfig, NodeId};
-use tests::nodes::wait_for_warning;
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
+use quorate_tests::nodes::wait_for_warning;
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 
 use crate::harness::ledger::{Ledger, in_memory, ledgers, number};
 

@@ -12,10 +12,10 @@ use quorate::engine::Engine;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::runtime::{ClusterId, ClusterName};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate_tests::nodes::{wait_for_agreed_version, wait_for_warning, wait_until_stopped};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use serde::{Deserialize, Serialize};
-use tests::nodes::{wait_for_agreed_version, wait_for_warning, wait_until_stopped};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
 
 use crate::harness::ledger::{Ledger, number};
 

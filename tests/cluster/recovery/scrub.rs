@@ -11,12 +11,12 @@ use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::machine::Payload;
 use quorate::{FileLog, Host, NodeConfig};
-use tests::files::{flip_byte, flip_in_segment};
-use tests::jobs::Command;
-use tests::nodes::wait_for_agreed_version;
-use tests::sum::{Sum, read_sum};
-use tests::wait::eventually;
-use tests::{ClusterSetup, copy_directory, short_segments, stop};
+use quorate_tests::files::{flip_byte, flip_in_segment};
+use quorate_tests::jobs::Command;
+use quorate_tests::nodes::wait_for_agreed_version;
+use quorate_tests::sum::{Sum, read_sum};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, copy_directory, short_segments, stop};
 
 use crate::services::disk::add_all;
 use crate::services::site::{Site, numbers};

@@ -14,11 +14,11 @@ use quorate::machine::Index;
 use quorate::transport::{Frame, Lane};
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
 use quorate_node::internal::NodeInternals;
+use quorate_tests::links::Links;
+use quorate_tests::wait::eventually;
+use quorate_tests::watched::Watched;
+use quorate_tests::{ClusterSetup, TestCluster, stop};
 use serde::{Deserialize, Serialize};
-use tests::links::Links;
-use tests::wait::eventually;
-use tests::watched::Watched;
-use tests::{ClusterSetup, TestCluster, stop};
 
 use crate::harness::ledger::{Ledger, ledgers};
 

@@ -7,8 +7,8 @@ use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::engine::Engine;
 use quorate::runtime::StoreId;
 use quorate::{FileLog, Node, NodeConfig, NodeId};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 
 use crate::harness::ledger::{Ledger, number};
 

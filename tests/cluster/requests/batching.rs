@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
 use quorate::engine::Engine;
-use tests::ClusterSetup;
-use tests::sum::Sum;
+use quorate_tests::ClusterSetup;
+use quorate_tests::sum::Sum;
 
 pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
     let setup = ClusterSetup::<E>::new("batching", [1]).on_files();

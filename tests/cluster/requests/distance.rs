@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate::engine::Engine;
 use quorate::{Error, Node};
-use tests::TestCluster;
-use tests::links::Links;
+use quorate_tests::TestCluster;
+use quorate_tests::links::Links;
 use tokio::time::{Instant, pause, sleep};
 
 use crate::harness::distant::distant_cluster;

@@ -5,9 +5,9 @@ use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::machine::LogTime;
 use quorate::{ApplyContext, Error, Queryable, StateMachine, snapshot_with_serde};
+use quorate_tests::lone_node;
+use quorate_tests::nodes::wait_for_warning;
 use serde::{Deserialize, Serialize};
-use tests::lone_node;
-use tests::nodes::wait_for_warning;
 
 #[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
 struct Delete {

@@ -7,7 +7,7 @@ use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::runtime::Role;
 use quorate::{Error, NodeConfig, ReadLevel};
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 use tokio::time::timeout;
 
 use crate::harness::ledger::{Ledger, in_memory, leader, ledgers, number};

@@ -12,8 +12,8 @@ use quorate::machine::Index;
 use quorate::storage::SessionOp;
 use quorate::transport::{Clock, SystemClock};
 use quorate::{Error, NodeConfig, ReadLevel};
-use tests::TcpNetwork;
-use tests::wait::eventually;
+use quorate_tests::TcpNetwork;
+use quorate_tests::wait::eventually;
 
 use crate::harness::fault_injection::{FaultSwitch, Faulty};
 use crate::harness::ledger::{Ledger, in_memory, leader, ledgers, number};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Node, ReadLevel, StateMachine};
-use tests::jobs::Jobs;
-use tests::wait::eventually;
+use quorate_tests::jobs::Jobs;
+use quorate_tests::wait::eventually;
 
 use super::site::Site;
 

@@ -7,9 +7,9 @@ use quorate::changes::{Change, ChangePosition};
 use quorate::disk::OnDisk;
 use quorate::engine::Engine;
 use quorate::{ApplyContext, Node, StateMachine};
-use tests::jobs::{Command, DiskJobs, Jobs};
-use tests::links::Links;
-use tests::{ClusterSetup, stop};
+use quorate_tests::jobs::{Command, DiskJobs, Jobs};
+use quorate_tests::links::Links;
+use quorate_tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use super::site::Site;

@@ -9,10 +9,10 @@ use quorate::disk::OnDisk;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, ReadLevel};
-use tests::jobs::{Command, DiskJobs};
-use tests::nodes::wait_for_warning;
-use tests::stop;
-use tests::wait::eventually;
+use quorate_tests::jobs::{Command, DiskJobs};
+use quorate_tests::nodes::wait_for_warning;
+use quorate_tests::stop;
+use quorate_tests::wait::eventually;
 
 use super::site::{DiskNode, Site, add_once, numbers, open_session};
 

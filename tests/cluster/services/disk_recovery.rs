@@ -14,10 +14,10 @@ use quorate_consensus_api::{Index, Membership};
 use quorate_node::OpenBackup;
 use quorate_node::internal::{OpenBackupInternals, RecoveryInternals};
 use quorate_node::low_level::Applier;
-use tests::jobs::{Command, Jobs};
-use tests::nodes::wait_for_warning;
-use tests::wait::eventually;
-use tests::{copy_directory, stop};
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::nodes::wait_for_warning;
+use quorate_tests::wait::eventually;
+use quorate_tests::{copy_directory, stop};
 
 use super::disk::add_all;
 use super::site::{Site, add_once, numbers, open_session};

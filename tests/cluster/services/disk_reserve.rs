@@ -9,11 +9,11 @@ use quorate::engine::Engine;
 use quorate::health::ProblemKind;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::{ApplyContext, Error, ReadLevel, StateMachine};
-use tests::jobs::{Command, Jobs, Response};
-use tests::nodes::{wait_for_warning, wait_until_stopped};
-use tests::small_disk::SmallDisk;
-use tests::stop;
-use tests::wait::eventually;
+use quorate_tests::jobs::{Command, Jobs, Response};
+use quorate_tests::nodes::{wait_for_warning, wait_until_stopped};
+use quorate_tests::small_disk::SmallDisk;
+use quorate_tests::stop;
+use quorate_tests::wait::eventually;
 use tokio::io::AsyncReadExt;
 
 use super::disk::{add_all, without_node_3};

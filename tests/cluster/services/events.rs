@@ -13,9 +13,9 @@ use quorate::machine::{Index, Member};
 use quorate::outbox::Delivery;
 use quorate::{Node, NodeId, ReadLevel, StateMachine};
 use quorate_node::internal::{NodeInternals, RecoveryInternals};
-use tests::jobs::{Command, Jobs};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use super::disk::add_all;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use quorate::engine::Engine;
 use quorate::health::ProblemKind;
-use tests::jobs::Command;
-use tests::small_disk::SmallDisk;
-use tests::wait::{eventually, eventually_blocking};
+use quorate_tests::jobs::Command;
+use quorate_tests::small_disk::SmallDisk;
+use quorate_tests::wait::{eventually, eventually_blocking};
 use tokio::io::sink;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

@@ -16,7 +16,7 @@ use quorate::runtime::SessionAnswer;
 use quorate::{NodeId, Raft, ReadLevel};
 use quorate_consensus_api::{Commands, Entry, EntryKind, Membership, ProposalId, SessionOp};
 use quorate_node::low_level::{Applier, Reply};
-use tests::jobs::Command;
+use quorate_tests::jobs::Command;
 
 use super::site::{Site, add_once, numbers, open_session};
 
@@ -112,14 +112,14 @@ async fn check(data: &Path, cached_response: impl Payload) {
 
 #[test]
 fn data_of_every_format_opens() {
-    tests::in_time(180, async {
+    quorate_tests::in_time(180, async {
         let temporary = tempfile::tempdir().unwrap();
         let current = std::env::var_os("QUORATE_WRITE_DATA")
             .map_or(temporary.path().to_owned(), PathBuf::from);
         write(&current).await;
         check(&current, (2_usize, "x".to_owned())).await;
         check(
-            &tests::root().join("tests/cluster/services/data/2098d7d"),
+            &quorate_tests::root().join("tests/cluster/services/data/2098d7d"),
             2_usize,
         )
         .await;

@@ -14,10 +14,10 @@ use quorate::runtime::{IdempotencyKey, KeyedError, KeyedResponse};
 use quorate::{
     ApplyContext, Error, Node, NodeConfig, NodeId, ReadLevel, StateMachine, snapshot_with_serde,
 };
+use quorate_tests::jobs::{Command, Jobs, Response};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use serde::{Deserialize, Serialize};
-use tests::jobs::{Command, Jobs, Response};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
 
 use super::site::{Site, numbers};
 

@@ -8,9 +8,9 @@ use quorate::engine::Engine;
 use quorate::machine::LogTime;
 use quorate::offline::{Rehearsal, RehearsalReport, Until, replay};
 use quorate::{ApplyContext, StateMachine};
+use quorate_tests::jobs::Command;
+use quorate_tests::{ClusterSetup, stop};
 use serde::{Deserialize, Serialize};
-use tests::jobs::Command;
-use tests::{ClusterSetup, stop};
 
 use super::site::Site;
 

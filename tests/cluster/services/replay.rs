@@ -13,9 +13,9 @@ use quorate::offline::{Replay, ReplayBuilder, ReplayError, Step, Until, replay};
 use quorate::runtime::SessionAnswer;
 use quorate::{ApplyContext, Error, Node, StateMachine};
 use quorate_consensus_api::SessionOp;
-use tests::jobs::{Command, DiskJobs, Jobs, Response};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
+use quorate_tests::jobs::{Command, DiskJobs, Jobs, Response};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use super::site::{Site, add_once, open_session};

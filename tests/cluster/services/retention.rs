@@ -10,11 +10,11 @@ use quorate::host::SharedFileLog;
 use quorate::local::MemoryLog;
 use quorate::{Node, NodeConfig, StateMachine};
 use quorate_node::internal::NodeInternals;
-use tests::faulty_log::{DiskFaults, FaultyLog};
-use tests::jobs::{Command, Jobs};
-use tests::skewed_clock::SkewedClock;
-use tests::wait::eventually;
-use tests::{ClusterSetup, short_segments};
+use quorate_tests::faulty_log::{DiskFaults, FaultyLog};
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::skewed_clock::SkewedClock;
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, short_segments};
 
 use super::site::{Site, add_once, open_session};
 

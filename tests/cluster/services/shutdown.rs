@@ -12,9 +12,9 @@ use quorate::engine::Engine;
 use quorate::machine::{Failure, Index, Snapshot};
 use quorate::{ApplyContext, Error, Node, NodeConfig, ReadLevel, StateMachine};
 use quorate_node::internal::NodeInternals;
-use tests::jobs::{Command, Jobs};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use tokio::time::timeout;
 
 use super::disk::add_all;
@@ -330,7 +330,7 @@ pub(crate) async fn stop_during_transaction_commits_up_to_running_entry<E: Engin
     let node = site.start::<E>(1).await;
     eventually("the command blocks", async || probe.is_blocked.load(SeqCst)).await;
     node.fail("a test".to_owned());
-    tests::nodes::wait_until_stopped(&node).await;
+    quorate_tests::nodes::wait_until_stopped(&node).await;
     probe.blocks.store(false, SeqCst);
     node.shutdown().await;
     assert_eq!(site.state(1).jobs().numbers.len(), flushed + 2);

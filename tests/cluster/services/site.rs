@@ -1,4 +1,4 @@
-//! [`Site`]: the nodes and the databases of the service [`tests::jobs`], and requests to it.
+//! [`Site`]: the nodes and the databases of the service [`quorate_tests::jobs`], and requests to it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,9 @@ use quorate::machine::{Payload, SessionId};
 use quorate::runtime::SessionAnswer;
 use quorate::{Error, FileLog, Node, NodeConfig, StartError, StateMachine};
 use quorate_consensus_api::SessionOp;
-use tests::ClusterSetup;
-use tests::jobs::{Command, DiskJobs, Probe, Response};
-use tests::selected::Selected;
+use quorate_tests::ClusterSetup;
+use quorate_tests::jobs::{Command, DiskJobs, Probe, Response};
+use quorate_tests::selected::Selected;
 
 pub(crate) type DiskNode = Node<OnDisk<DiskJobs>>;
 

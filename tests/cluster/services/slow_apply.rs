@@ -7,9 +7,9 @@ use std::time::Duration;
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::{Error, NodeId, ReadLevel};
-use tests::jobs::{Command, Jobs};
-use tests::stop;
-use tests::wait::eventually;
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::stop;
+use quorate_tests::wait::eventually;
 
 use super::disk::add_all;
 use super::site::{Site, numbers};

@@ -12,9 +12,9 @@ use quorate::storage::SessionOp;
 use quorate::{
     ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, snapshot_with_serde,
 };
+use quorate_tests::nodes::wait_for_warning;
+use quorate_tests::{ClusterSetup, lone_node};
 use serde::{Deserialize, Serialize};
-use tests::nodes::wait_for_warning;
-use tests::{ClusterSetup, lone_node};
 
 /// The durable state of [`Persistent`], simulated by memory that outlives the node.
 #[derive(Default)]

@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate::config::ApplyOn;
 use quorate::engine::Engine;
 use quorate::{ApplyContext, Node, NodeConfig, StateMachine, snapshot_with_serde};
+use quorate_tests::lone_node;
 use serde::{Deserialize, Serialize};
-use tests::lone_node;
 
 /// A state machine that counts commands. Each command is a number of milliseconds to sleep.
 #[derive(Clone, Default, Serialize, Deserialize)]

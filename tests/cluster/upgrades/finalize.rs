@@ -6,9 +6,9 @@ use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::engine::Engine;
 use quorate::{Error, FileLog, Node, NodeId, StateMachine};
-use tests::jobs::{Command, Jobs};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
+use quorate_tests::jobs::{Command, Jobs};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use super::{add, add_as_before, add_urgent, first, on_files, second, version_0, version_1};

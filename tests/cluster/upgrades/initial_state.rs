@@ -8,10 +8,10 @@ use quorate::engine::Engine;
 use quorate::local::MemoryLog;
 use quorate::machine::Index;
 use quorate::{ApplyContext, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate_tests::nodes::{wait_for_warning, wait_until_stopped};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use serde::{Deserialize, Serialize, Serializer};
-use tests::nodes::{wait_for_warning, wait_until_stopped};
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use super::{add, first, on_files, version_0};

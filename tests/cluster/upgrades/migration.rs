@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use quorate::engine::Engine;
 use quorate::machine::LogTime;
 use quorate::{ApplyContext, Node, StateMachine, snapshot_with_serde};
+use quorate_tests::stop;
+use quorate_tests::wait::eventually;
 use serde::{Deserialize, Serialize};
-use tests::stop;
-use tests::wait::eventually;
 
 use super::finalize::{await_automatic_agreement, finalize, manual, restart_all};
 

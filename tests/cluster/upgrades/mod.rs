@@ -34,9 +34,9 @@ use std::time::Duration;
 
 use quorate::engine::Engine;
 use quorate::{Error, FileLog, Node, NodeConfig};
-use tests::nodes::wait_until_stopped;
-use tests::wait::eventually;
-use tests::{ClusterSetup, stop};
+use quorate_tests::nodes::wait_until_stopped;
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, stop};
 use tokio::time::sleep;
 
 use self::finalize::{
@@ -71,13 +71,13 @@ macro_rules! on_engine {
         mod $name {
             $(#[test]
             fn $test() {
-                tests::in_time(180, super::$test::<$engine>());
+                quorate_tests::in_time(180, super::$test::<$engine>());
             })+
         }
     };
 }
 
-tests::on_every_engine! { on_engine:
+quorate_tests::on_every_engine! { on_engine:
     new_command_is_refused_until_last_member_is_upgraded,
     downgrade_after_all_members_upgraded_is_refused,
     cluster_bootstrapped_on_version_1_serves_first_request,

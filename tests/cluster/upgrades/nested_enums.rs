@@ -4,9 +4,9 @@ use std::marker::PhantomData;
 
 use quorate::engine::Engine;
 use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
+use quorate_tests::stop;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tests::stop;
 
 use super::on_files;
 use super::unversioned::refused;

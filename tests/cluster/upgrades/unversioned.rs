@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use quorate::engine::Engine;
 use quorate::{Error, Node, StateMachine};
-use quorate_consensus_api::internal::PayloadSchema;
-use tests::nodes::wait_until_stopped;
-use tests::stop;
-use tests::wait::eventually;
+use quorate_serde_check::PayloadSchema;
+use quorate_tests::nodes::wait_until_stopped;
+use quorate_tests::stop;
+use quorate_tests::wait::eventually;
 use tokio::time::timeout;
 
 use super::{add, first, on_files, version_0};

@@ -4,7 +4,7 @@
 pub(crate) mod snapshots;
 mod transports;
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_testkit::conformance::{self, Broken};
 
 use crate::conformance::reopenable_log::{Flaw, ReopenableLog, SharedDisk};

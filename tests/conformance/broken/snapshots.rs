@@ -8,7 +8,7 @@ use quorate::engine::SnapshotMark;
 use quorate::storage::{
     IncomingSnapshot, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
 };
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::conformance::reopenable_log::SharedDisk;
 

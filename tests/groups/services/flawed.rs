@@ -2,7 +2,7 @@
 
 use quorate::{Raft, StateMachine};
 use quorate_testkit::service::Service;
-use tests::jobs::Flaw;
+use quorate_tests::jobs::Flaw;
 
 use super::counters::{Counters, Defect};
 use super::programs::on_disk;

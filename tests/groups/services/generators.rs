@@ -8,7 +8,7 @@ use quorate::Raft;
 use quorate::engine::Engine;
 use quorate_testkit::Random;
 use quorate_testkit::service::{Seen, Service};
-use tests::jobs::{self, DiskJobs};
+use quorate_tests::jobs::{self, DiskJobs};
 
 use super::uploads::{Command, Done, Response, UploadId, Uploads};
 
@@ -43,7 +43,7 @@ fn informed_generator_finds_bug_and_seed_repeats<E: Engine>() {
     assert_eq!(run(), failed);
 }
 
-tests::on_every_engine! { tests::each: informed_generator_finds_bug_and_seed_repeats }
+quorate_tests::on_every_engine! { quorate_tests::each: informed_generator_finds_bug_and_seed_repeats }
 
 #[test]
 fn blind_generator_misses_bug_and_counts_show_why() {

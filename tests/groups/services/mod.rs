@@ -88,7 +88,7 @@ fn same_seed_gives_same_report() {
     }
 }
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     upgrade_in_memory_passes,
     state_on_disk_passes,
     move_to_disk_passes,

@@ -2,7 +2,7 @@
 
 use quorate::disk::OnDisk;
 use quorate_testkit::service::Service;
-use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
+use quorate_tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
 pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {
     Service::new_in_memory(

@@ -35,7 +35,7 @@ fn restore_on_disk_gives_recorded_state<E: Engine>() {
     check::<E>(on_disk(1, None));
 }
 
-tests::on_every_engine! { tests::each:
+quorate_tests::on_every_engine! { quorate_tests::each:
     restore_in_memory_gives_recorded_state,
     restore_on_disk_gives_recorded_state,
 }

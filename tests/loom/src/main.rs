@@ -92,11 +92,9 @@ mod etcd {
     pub(crate) mod watch_scheduler;
 }
 
-use quorate_consensus_api::internal::mutation;
-use coordination::{
-    command, condition, contents, event, event_list, history, key_range, key_value, lease_id,
-    range_query, refusal, revision, transaction, watch,
-};
+use quorate_mutation as mutation;
+
+use coordination::{command, condition, contents, event, event_list, history, key_range, key_value, lease_id, range_query, refusal, revision, transaction, watch};
 use node::{handle, host, pool, prefetch, readiness, timer, worker};
 use stubs::{config, frame, hello};
 

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use quorate::storage::{StoppedLog, StorageError};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_network::Network;
 use quorate_tests::process::{Process, kill_all};
 

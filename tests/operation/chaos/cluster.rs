@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use quorate::Error;
 use quorate::config::TcpConfig;
 use quorate::transport::PeerConnection;
-use tests::ledger::Ledger;
-use tests::proxy::{Fault, Wire};
-use tests::selected::{self, Selected};
-use tests::wait::eventually;
-use tests::{ClusterSetup, TcpNetwork, TestCluster};
+use quorate_tests::ledger::Ledger;
+use quorate_tests::proxy::{Fault, Wire};
+use quorate_tests::selected::{self, Selected};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, TcpNetwork, TestCluster};
 use tokio::time::timeout;
 
 /// A three-node cluster that tracks its acknowledged writes.
@@ -153,7 +153,7 @@ impl Proxied {
 /// Runs `test` on a new cluster, with the IDs of the leader and a follower. Then removes all faults
 /// and checks convergence.
 pub(crate) fn on_a_cluster(test: impl AsyncFnOnce(&mut Proxied, u64, u64)) {
-    tests::in_time(180, async {
+    quorate_tests::in_time(180, async {
         let mut proxied = Proxied::start().await;
         let [leader, follower] = proxied.cluster.roles().await;
         test(&mut proxied, leader, follower).await;

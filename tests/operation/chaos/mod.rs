@@ -7,8 +7,8 @@ use std::time::Duration;
 use cluster::on_a_cluster;
 use quorate::NodeId;
 use quorate::transport::{ConnectionState, PeerConnection};
-use tests::proxy::Fault;
-use tests::wait::eventually;
+use quorate_tests::proxy::Fault;
+use quorate_tests::wait::eventually;
 use tokio::time::sleep;
 
 /// Injects each fault into the connections of one node after another, under write load.

@@ -6,10 +6,10 @@ use futures::future::{join, try_join_all};
 use quorate::health::ProblemKind;
 use quorate::local::MemoryLog;
 use quorate::{Error, Node};
-use tests::selected;
-use tests::thin_network::ThinNetwork;
-use tests::wait::eventually;
-use tests::watched::Watched;
+use quorate_tests::selected;
+use quorate_tests::thin_network::ThinNetwork;
+use quorate_tests::wait::eventually;
+use quorate_tests::watched::Watched;
 use tokio::time::{Instant, sleep};
 
 use super::thin_links::{LARGE, cluster};

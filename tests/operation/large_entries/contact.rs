@@ -6,11 +6,11 @@ use futures::future::try_join_all;
 use quorate::local::MemoryLog;
 use quorate::transport::{Transport, TransportEvent};
 use quorate::{Node, NodeId};
-use tests::engines::Needs;
-use tests::links::Links;
-use tests::selected::can_take;
-use tests::thin_network::ThinNetwork;
-use tests::watched::Watched;
+use quorate_tests::engines::Needs;
+use quorate_tests::links::Links;
+use quorate_tests::selected::can_take;
+use quorate_tests::thin_network::ThinNetwork;
+use quorate_tests::watched::Watched;
 use tokio::time::sleep;
 
 use super::thin_links::{LARGE, cluster};

@@ -7,11 +7,11 @@ use quorate::config::TcpConfig;
 use quorate::health::ProblemKind;
 use quorate::local::{LocalNetwork, MemoryLog};
 use quorate::{Error, Node, NodeConfig, NodeId};
-use tests::engines::Needs;
-use tests::links::Links;
-use tests::selected::can_take;
-use tests::thin_network::ThinNetwork;
-use tests::wait::eventually;
+use quorate_tests::engines::Needs;
+use quorate_tests::links::Links;
+use quorate_tests::selected::can_take;
+use quorate_tests::thin_network::ThinNetwork;
+use quorate_tests::wait::eventually;
 use tokio::time::sleep;
 
 use super::restricted::Restricted;

@@ -13,11 +13,11 @@ use quorate::machine::Raw;
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
 use quorate::{ApplyContext, Host, Node, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate_tests::ClusterSetup;
+use quorate_tests::selected::{self, Selected};
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::wait::eventually;
 use serde::{Deserialize, Serialize};
-use tests::ClusterSetup;
-use tests::selected::{self, Selected};
-use tests::virtual_clock::{VirtualClock, inline_config};
-use tests::wait::eventually;
 use tokio::time::sleep;
 
 const IDS: [u64; 3] = [1, 2, 3];

@@ -8,9 +8,9 @@ use futures::FutureExt;
 use futures::future::try_join_all;
 use quorate::Node;
 use quorate::local::MemoryLog;
-use tests::faulty_log::{DiskFaults, FaultyLog};
-use tests::selected;
-use tests::thin_network::ThinNetwork;
+use quorate_tests::faulty_log::{DiskFaults, FaultyLog};
+use quorate_tests::selected;
+use quorate_tests::thin_network::ThinNetwork;
 use tokio::time::sleep;
 
 use super::{

@@ -9,9 +9,9 @@ use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
 use quorate::{Client, Error, Node, NodeId};
 use quorate_consensus_api::SessionOp;
-use tests::selected::Selected;
-use tests::wait::{Wait, eventually};
-use tests::{ClusterSetup, lone_node};
+use quorate_tests::selected::Selected;
+use quorate_tests::wait::{Wait, eventually};
+use quorate_tests::{ClusterSetup, lone_node};
 use tokio::net::TcpListener;
 
 use super::tasks::{Command, Tasks};

@@ -14,11 +14,11 @@ use quorate::disk::OnDisk;
 use quorate::health::{Problem, ProblemKind};
 use quorate::{Host, Node, NodeConfig, StateMachine};
 use quorate_node::internal::NodeInternals;
-use tests::links::Links;
-use tests::selected::Selected;
-use tests::virtual_clock::{VirtualClock, inline_config};
-use tests::wait::eventually;
-use tests::{ClusterSetup, lone_node};
+use quorate_tests::links::Links;
+use quorate_tests::selected::Selected;
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::wait::eventually;
+use quorate_tests::{ClusterSetup, lone_node};
 
 use tasks::{DiskTasks, Tasks};
 

@@ -8,8 +8,8 @@ use quorate::health::ProblemKind::OutboxStuck;
 use quorate::outbox::Outbox;
 use quorate::{Node, StateMachine};
 use quorate_node::internal::NodeInternals;
-use tests::selected;
-use tests::wait::eventually;
+use quorate_tests::selected;
+use quorate_tests::wait::eventually;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 

@@ -6,8 +6,8 @@ use futures::future::join_all;
 use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
 use quorate_consensus_api::SessionOp;
-use tests::lone_node;
-use tests::virtual_clock::{VirtualClock, inline_config};
+use quorate_tests::lone_node;
+use quorate_tests::virtual_clock::{VirtualClock, inline_config};
 use tokio::time::sleep;
 
 use super::samples;

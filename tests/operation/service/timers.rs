@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::health::ProblemKind::TimerLoop;
 use quorate::{Node, NodeId};
 use quorate_node::internal::NodeInternals;
-use tests::wait::eventually;
+use quorate_tests::wait::eventually;
 use tokio::time::sleep;
 
 use super::tasks::{Command, Tasks, Timer};

@@ -4,13 +4,13 @@ use std::any::type_name;
 use std::io::{self, BufWriter, Read, Write};
 
 use postcard::ser_flavors::Flavor;
+use quorate_serde_check::round_trip::fingerprint::fingerprint;
+use quorate_serde_check::round_trip::mismatch::{CheckError, Mismatch, refusal};
+use quorate_serde_check::round_trip::schema::Schema;
+use quorate_serde_check::round_trip::{Format, checker};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::round_trip::fingerprint::fingerprint;
-use crate::encoding::round_trip::mismatch::{CheckError, Mismatch, refusal};
-use crate::encoding::round_trip::schema::Schema;
-use crate::encoding::round_trip::{Format, checker};
 use crate::{Failure, SerdeForm, SerdeSnapshot};
 
 /// A snapshot format of the state `S`, as listed in

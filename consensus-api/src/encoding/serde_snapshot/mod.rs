@@ -35,7 +35,7 @@ impl<S: Serialize + DeserializeOwned + Send + 'static> Snapshot for SerdeSnapsho
 
 /// Writes a digest of `state` that does not depend on the order of its hash maps and hash sets.
 fn write_canonical(state: &impl Serialize, out: &mut dyn Write) -> io::Result<()> {
-    out.write_all(&crate::encoding::canonical::digest(state).map_err(io::Error::other)?)
+    out.write_all(&quorate_serde_check::canonical::digest(state).map_err(io::Error::other)?)
 }
 
 /// A function that encodes a state in one format.

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use bytes::BytesMut;
+use quorate_serde_check::round_trip::Format;
+use quorate_serde_check::round_trip::schema::Schema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::attributes::*;
-use super::Format;
-use super::schema::Schema;
 use crate::encoding::serde_snapshot::write_checked;
 use crate::{NodeId, Payload, Prng, SerdeSnapshot, Snapshot};
 

@@ -8,7 +8,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::task::AtomicWaker;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::contents::Contents;
 use crate::event_list::EventList;

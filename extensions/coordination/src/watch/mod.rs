@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::contents::Contents;
 use crate::event::Event;

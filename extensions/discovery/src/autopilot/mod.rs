@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use quorate_consensus_api::NodeId;
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::program_name;
+use quorate_text::program_name;
 
 use crate::datagram::JoinRequest;
 use crate::diagnosis::{OPEN_UDP, list};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use quorate_consensus_api::internal::lock;
 use quorate_load::{Latency, OpenLoop, Table, closed_loop, rounds};
+use quorate_lock::lock;
 use quorate_network::{Link, Network};
 use tokio::time::timeout;
 

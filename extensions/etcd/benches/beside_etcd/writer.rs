@@ -12,7 +12,7 @@ use quorate::client::{ClientReply, ClientRequest, Endpoint, Remote};
 use quorate::config::ClientConfig;
 use quorate::machine::Index;
 use quorate::{Error, NodeId, ReadLevel};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 

@@ -11,7 +11,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::{HeaderMap, Response};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_node::internal::{Buckets, Exposition, Histogram, MetricValue};
 use tonic::body::Body;
 use tonic::{Code, Status};

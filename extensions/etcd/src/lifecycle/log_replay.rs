@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
 use quorate::offline::{NewMember, Survivor};
-use quorate_consensus_api::internal::lock;
 use quorate_etcd::State;
+use quorate_lock::lock;
 
 use super::origin::successor_name;
 

@@ -8,8 +8,8 @@ use std::mem;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_coordination::{Command, LeaseId, LeaseTimer, Store};
+use quorate_lock::lock;
 use tokio::time::Instant;
 
 use crate::member::MemberHandle;

@@ -19,10 +19,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate::machine::Index;
 use quorate::{Error, Node, NodeId, ReadLevel, Status as NodeStatus};
-use quorate_consensus_api::internal::lock;
 use quorate_coordination::{
     Contents, Done, KeyRange, Revision, Transaction, TransactionAnswer, Watches,
 };
+use quorate_lock::lock;
 use quorate_net::internal::LoadShedder;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;

@@ -10,7 +10,7 @@ use quorate::storage::{
     Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
 };
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_node::internal::{Buckets, Histogram};
 
 /// etcd's buckets for syncs and commits, in seconds.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate::storage::LogStorage;
 use quorate::transport::Transport;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_node::internal::{Exposition, Histogram};
 
 use crate::metrics::disk::{MeteredLog, SYNC_BUCKETS, SyncHistogram};

@@ -16,7 +16,7 @@ use quorate::transport::{
     TransportEvent,
 };
 use quorate_consensus_api::StoreId;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_node::internal::{Buckets, Exposition, Histogram, MetricValue};
 
 /// etcd's buckets for round trips, in seconds.

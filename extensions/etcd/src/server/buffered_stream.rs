@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::codegen::StdError;
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate::transport::TransportError;
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_net::internal::ReloadFailures;
 use quorate_net::tls::{
     Certificate, CertificateAudit, CertificateUsage, Source, common_name, read,
@@ -247,9 +247,8 @@ fn read_certificate(
 mod tests {
     use std::fs;
 
-    use ::quorate_tests::authority::Authority;
-
     use super::*;
+    use ::quorate_tests::authority::Authority;
 
     #[test]
     fn failed_reload_is_health_problem_until_files_are_corrected() {

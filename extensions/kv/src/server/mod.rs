@@ -25,7 +25,7 @@ use std::{fmt, io};
 
 use quorate::Node;
 use quorate::client::enable_keepalive;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_net::internal::{
     Admission, ConnectionTasks, MemoryShares, PortListener, RequestBudget,
 };

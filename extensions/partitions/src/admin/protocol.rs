@@ -7,8 +7,8 @@
 
 use bytes::Bytes;
 use quorate_client::{ExtensionRequest, Permission};
-use quorate_consensus_api::internal::RetrySafety;
 use quorate_consensus_api::{GroupId, NodeId};
+use quorate_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;

@@ -9,8 +9,8 @@ use futures::stream::FuturesUnordered;
 use quorate_client::{ClientCredentials, ExtensionClient};
 use quorate_consensus_api::Error as ClientError;
 use quorate_consensus_api::internal::Explain;
-use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use quorate_node::SystemClock;
+use quorate_retry::{FailureKind, Failures, RetrySafety};
 
 use crate::admin::protocol::AdminRequest;
 use crate::error::Error;

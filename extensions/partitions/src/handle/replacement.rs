@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use futures::StreamExt;
 use futures::stream::iter;
 use quorate_consensus_api::internal::Explain;
-use quorate_consensus_api::internal::RetrySafety;
 use quorate_consensus_api::{GroupId, NodeId, StateMachine};
 use quorate_node::Node;
 use quorate_node::internal::NodeInternals;
+use quorate_retry::RetrySafety;
 
 use crate::error::Error;
 use crate::handle::Partitions;

@@ -9,8 +9,8 @@ use std::io::Read;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, RwLock};
 
-use quorate_consensus_api::internal::ignore_poison;
 use quorate_consensus_api::{ApplyContext, Failure, SerdeSnapshot, StateMachine};
+use quorate_lock::ignore_poison;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 

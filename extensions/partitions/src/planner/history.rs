@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use quorate_consensus_api::internal::Backoff;
 use quorate_consensus_api::{GroupId, NodeId};
+use quorate_retry::Backoff;
 
 use crate::map::plan::Move;
 use crate::report::{HostState, Report};

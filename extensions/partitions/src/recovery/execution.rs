@@ -6,8 +6,8 @@
 //! *survivors* are its remaining replicas.
 
 use futures::{StreamExt, stream};
-use quorate_consensus_api::internal::RetrySafety;
 use quorate_consensus_api::{GroupId, NodeId};
+use quorate_retry::RetrySafety;
 
 use crate::error::Error;
 use crate::gossip::fetch_map;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Clock, LogTime, NodeId, Time, Timer, WallInterval};
+use quorate_lock::lock;
 
 use crate::map::Map;
 

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
 use quorate_consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
+use quorate_lock::lock;
+use quorate_retry::{Backoff, FailureKind, Retry, RetrySafety};
 
 use crate::error::Error;
 use crate::map::Map;

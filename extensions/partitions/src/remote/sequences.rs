@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
 use quorate_consensus_api::LogTime;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::mutation::mutated;
 use crate::shard::once::RequestId;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::ignore_poison;
 use quorate_consensus_api::{GroupId, Index, Time};
+use quorate_lock::ignore_poison;
 use quorate_node::HealthCheckGuard;
 
 use crate::context::HostContext;

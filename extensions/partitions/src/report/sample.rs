@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use quorate_consensus_api::internal::ignore_poison;
 use quorate_consensus_api::{Generation, GroupId, Index, NodeId, Role};
+use quorate_lock::ignore_poison;
 use quorate_node::internal::{AnyNode, NodeInternals};
 use quorate_node::{ReadLevel, Status};
 use serde::{Deserialize, Serialize};

@@ -8,8 +8,8 @@
 //! An *incarnation* is one run of a host's process. Each call of `mutated` guards a deliberate bug
 //! that only mutation tests enable.
 
-use quorate_consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use quorate_consensus_api::{Frame, NodeId};
+use quorate_retry::{DedupTable, RecentRequests, RequestState};
 
 use crate::mutation::mutated;
 use crate::rpc::message::{CallId, Incarnation};

@@ -21,8 +21,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::{Lineage, lock};
+use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{Frame, NodeId};
+use quorate_lock::lock;
 
 use crate::map::Map;
 use crate::map::machine::LatestMap;

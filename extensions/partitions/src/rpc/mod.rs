@@ -19,11 +19,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::Backoff;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{
     Clock, Frame, GroupId, Lane, NodeId, Payload, SendError, Time, Transport, TransportEvent,
 };
+use quorate_lock::lock;
+use quorate_retry::Backoff;
 use tokio::sync::oneshot;
 
 use crate::error::Error;

@@ -6,7 +6,7 @@ mod paths;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_consensus_api::Prng;
-use quorate_consensus_api::internal::RequestState;
+use quorate_retry::RequestState;
 
 use super::dedup::{CALLS_MAX, RESPONSE_BYTES_MAX, ReceivedCommands};
 use super::*;

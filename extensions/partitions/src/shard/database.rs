@@ -17,11 +17,12 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
 };
-use quorate_consensus_api::internal::{Cancellation, lock};
 use quorate_consensus_api::{Failure, Index, LogTime};
+use quorate_lock::lock;
 
 use crate::mutation::mutated;
 use crate::partition::Partition;

@@ -10,8 +10,8 @@
 //! a partition's key range or hash slot.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::internal::PayloadSchema;
 use quorate_consensus_api::{Payload, PayloadError};
+use quorate_serde_check::PayloadSchema;
 
 use crate::error::Error;
 use crate::partition::Partition;

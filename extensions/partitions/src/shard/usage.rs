@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate_consensus_api::Time;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 /// Age after which any command makes a measurement stale. A small command may delete many keys.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@
 use std::future::ready;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use quorate_consensus_api::internal::RetrySafety;
+use quorate_retry::RetrySafety;
 
 use super::table::Append;
 use super::world::TestEngine::Raft;

@@ -17,8 +17,8 @@ use quorate::config::RaftConfig;
 use quorate::config::{
     ArchiverConfig, ClientListenerConfig, FileLogConfig, NodeConfig, OptionError, TcpConfig,
 };
-use quorate_consensus_api::internal::OptionField;
 use quorate_discovery::DiscoveryConfig;
+use quorate_options::OptionField;
 use quorate_program::Explanation;
 use quorate_program::resources::memory_limit_bytes;
 use quorate_status_page::StatusPageConfig;

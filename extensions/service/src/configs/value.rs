@@ -4,7 +4,7 @@ use std::any::Any;
 use std::time::Duration;
 
 use quorate::config::{ApplyOn, LeaderPlacement, SnapshotSource};
-use quorate_consensus_api::internal::Amount;
+use quorate_options::Amount;
 use quorate_program::{duration, size};
 
 /// The value of an option, whatever its type. Each method gets the name of the `option`, which says

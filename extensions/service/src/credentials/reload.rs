@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use quorate::NodeId;
 use quorate::health::{Condition, Findings, ProblemKind};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_net::{Secret, printable};
 use quorate_program::{Explanation, signals};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_consensus_api::Time;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::access_set::check_key;

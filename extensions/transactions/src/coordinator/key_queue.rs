@@ -22,7 +22,7 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{BoxFuture, Shared, select};
 use quorate_consensus_api::Time;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 

@@ -27,10 +27,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::Backoff;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Clock, GroupId, Prng, Time};
+use quorate_lock::lock;
 use quorate_partitions::{Error as RouteError, Span};
+use quorate_retry::Backoff;
 use smallvec::SmallVec;
 use tokio::runtime::Handle;
 

@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{GroupId, Time};
+use quorate_lock::lock;
 use quorate_partitions::KeyRange;
 use smallvec::{SmallVec, smallvec};
 use tokio::sync::Notify;

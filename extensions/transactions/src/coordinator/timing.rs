@@ -13,8 +13,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Clock, LogTime, Time};
+use quorate_lock::lock;
 
 use crate::coordinator::Coordinator;
 use crate::error::Error;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Clock, LogTime, Time, Timer, WallInterval};
+use quorate_lock::lock;
 
 use crate::time::millis;
 

@@ -1,9 +1,9 @@
 //! The admin client's side of an archiver's calls.
 
 use futures::future::join_all;
-use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use quorate_consensus_api::{ClusterId, Error};
 use quorate_node::internal::{ArchiveReport, ArchiveSource, ArchiveTail};
+use quorate_retry::{FailureKind, Failures, RetrySafety};
 use tokio::time::timeout;
 
 use crate::admin::{AdminClient, READ_TIMEOUT, call_local, invalid, no_member, send_call};

@@ -9,8 +9,8 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::future::join;
 use quorate_consensus_api::Error;
-use quorate_consensus_api::internal::{Failures, RetrySafety};
 use quorate_node::BackupInfo;
+use quorate_retry::{Failures, RetrySafety};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex};
 
 use crate::admin::streaming::{Frame, Interruption, NUMBER, StreamingCall, next};

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures::future::join_all;
-use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use quorate_consensus_api::{ClusterId, Error, GroupId, Index, Membership, NodeId};
 use quorate_net::Secret;
 use quorate_node::internal::HealthInternals;
 use quorate_node::{Health, PlacementStatus, Status};
+use quorate_retry::{FailureKind, Failures, RetrySafety};
 use tokio::time::timeout;
 
 pub(crate) use self::archive::MemberClient;

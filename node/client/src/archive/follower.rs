@@ -10,12 +10,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::{Backoff, Cancellation};
+use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{ClusterId, GroupId, Index, LogTime};
 use quorate_node::BackupInfo;
 use quorate_node::internal::{
     ArchiveEnd, ArchiveReport, ArchiveTail, ArchiveWriter, BackupInfoInternals, EntryFile,
 };
+use quorate_retry::Backoff;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

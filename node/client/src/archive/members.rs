@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
 use quorate_consensus_api::{Clock, ClusterId, Entry, Error, Index, LogTime, NodeId};
 use quorate_node::SystemClock;
 use quorate_node::internal::{ArchiveReport, ArchiveSource, ArchiveTail, Continuation};
+use quorate_retry::Backoff;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,8 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety, lock};
 use quorate_consensus_api::{Error, Time};
+use quorate_lock::lock;
+use quorate_retry::{Backoff, FailureKind, Retry, RetrySafety};
 use tokio::time::{Instant, sleep};
 
 use crate::client::config::ClientConfig;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::options;
+use quorate_options::options;
 
 options! {
     /// Timeouts and backoff of a [`Client`](crate::Client).

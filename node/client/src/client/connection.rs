@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_consensus_api::Error;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_net::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;

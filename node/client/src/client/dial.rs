@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use quorate_consensus_api::Error;
-use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use quorate_net::{ByteStream, Dialer, Socket, printable};
+use quorate_retry::{FailureKind, Failures, RetrySafety};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::credentials::ClientCredentials;

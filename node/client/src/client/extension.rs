@@ -5,8 +5,8 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use quorate_consensus_api::internal::{FailureKind, Failures, RetrySafety};
 use quorate_consensus_api::{Error, Payload};
+use quorate_retry::{FailureKind, Failures, RetrySafety};
 
 use crate::client::credentials::ClientCredentials;
 use crate::client::remote::Remote;

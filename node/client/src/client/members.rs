@@ -4,8 +4,9 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
-use quorate_consensus_api::internal::{FailureKind, SlowTargets, ignore_poison, lock};
 use quorate_consensus_api::{Error, NodeId, Time};
+use quorate_lock::{ignore_poison, lock};
+use quorate_retry::{FailureKind, SlowTargets};
 use tokio::time::Instant;
 
 use crate::client::endpoint::Endpoint;

@@ -29,8 +29,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use quorate_consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE, lock};
+use quorate_consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE};
 use quorate_consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
+use quorate_lock::lock;
 use quorate_node::{ReadLevel, SessionAnswer};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;

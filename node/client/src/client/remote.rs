@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Error, GroupId, NodeId};
+use quorate_lock::lock;
 use quorate_net::{ByteStream, Dialer, Secret, Socket, printable};
 use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard};
 

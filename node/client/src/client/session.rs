@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use quorate_consensus_api::SessionId;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::sync::Notify;
 
 /// An open session, shared by the commands in flight.

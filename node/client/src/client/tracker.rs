@@ -16,11 +16,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use quorate_consensus_api::internal::{Backoff, Explain, lock};
+use quorate_consensus_api::internal::Explain;
 use quorate_consensus_api::{ClusterId, Error, Index, Membership, NodeId};
+use quorate_lock::lock;
 use quorate_net::printable;
 use quorate_node::internal::HealthInternals;
 use quorate_node::{Health, Status};
+use quorate_retry::Backoff;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};

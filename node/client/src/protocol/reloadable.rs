@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Mutex, Weak};
 
 use quorate_consensus_api::TransportError;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 /// The inputs of a configuration, such as certificate files.
 pub(crate) trait Sources: Clone {

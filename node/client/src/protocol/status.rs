@@ -20,7 +20,6 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::internal::{
     Encoding, Flag, List, Optional, Text, WithLength, ZeroIsNone,
 };
@@ -28,6 +27,7 @@ use quorate_consensus_api::{
     ClusterId, ConnectionState, EngineName, PeerConnection, PeerProgress, PeerRefusal,
     PeerRefusalKind, Role, StopCause, Wire, wire,
 };
+use quorate_lock::lock;
 use quorate_node::internal::SNAPSHOT_FAILED;
 use quorate_node::{PlacementStatus, Removal, Status, StoreRefusal};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::options;
 use quorate_net::internal::MemoryShares;
+use quorate_options::options;
 
 options! {
     /// Limits and timeouts of a [`ClientListener`](crate::ClientListener).

@@ -5,15 +5,14 @@
 //! is a service with its own request type on the client port.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
+use std::{fmt, io};
 
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
+use quorate_lock::lock;
 use quorate_net::internal::{Admission, PortTask};
 use quorate_net::{ByteStream, Incoming, Socket};
 use quorate_node::internal::{AnyNode, NodeInternals};

@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::internal::{Map, Plain};
 use quorate_consensus_api::{ApplyContext, Failure, Index, LogTime, Member, NodeId, wire};
+use quorate_mutation::mutated;
 
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::control_entry::{Announcement, Labels, LabelsEncoding, PendingTimer};

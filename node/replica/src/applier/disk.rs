@@ -26,9 +26,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_consensus_api::internal::database::{CHECKPOINT_MAGIC, FIRST_RECORD_KEY, Records};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::internal::{Encoding, Optional, WithLength};
 use quorate_consensus_api::{Entry, Failure, Generation, Index, LogTime, SnapshotMark, Wire};
+use quorate_mutation::mutated;
 
 use crate::applier::command_gap::{get_commands_end, put_commands_end};
 use crate::applier::control::ControlState;

@@ -9,11 +9,11 @@
 use std::io;
 
 use bytes::BytesMut;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId,
     Snapshot, Wire,
 };
+use quorate_mutation::mutated;
 use sha2::{Digest, Sha256};
 
 use crate::applier::command_gap::put_commands_end;

@@ -34,11 +34,11 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 use quorate_consensus_api::internal::Cancellation;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation,
     Incompatibility, Index, LogTime, Membership, SessionOp, SnapshotMark, StateMachine,
 };
+use quorate_mutation::mutated;
 
 use crate::applier::command_gap::CommandGap;
 use crate::applier::comparison::Comparison;

@@ -8,8 +8,8 @@ use std::fmt;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{ApplyContext, Entry, EntryKind, Failure, LogTime, ProposalId};
+use quorate_lock::lock;
 
 use crate::applier::{AnyApplier, OpenTransaction};
 use crate::cluster_version::ClusterVersion;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::{Text, program_name};
+use quorate_consensus_api::internal::Text;
 use quorate_consensus_api::{LogTime, Time, Wire, wire};
+use quorate_text::program_name;
 
 use crate::health::Problem;
 use crate::health::text::{approximate, truncate};

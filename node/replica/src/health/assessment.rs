@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_consensus_api::health::{Condition, ProblemKind, Severity};
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{Index, NodeId};
+use quorate_text::program_name;
 
 use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of};
 use crate::health::text::{approximate, node_list};

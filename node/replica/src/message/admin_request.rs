@@ -3,11 +3,12 @@
 //! A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::internal::{Encoding, Rest, Unused, program_name};
+use quorate_consensus_api::internal::{Encoding, Rest, Unused};
 use quorate_consensus_api::{
     Error, Membership, MembershipError, MessageError, NodeId, StoreId, Wire, wire,
 };
+use quorate_mutation::mutated;
+use quorate_text::program_name;
 
 /// An operator's request to change the membership or the leader. The leader applies each request to
 /// its current membership, so concurrent requests do not undo each other.

@@ -10,11 +10,11 @@ mod subject;
 mod verdict;
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::PayloadSchema;
 use quorate_consensus_api::{
     Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, ReadId,
     SnapshotMark, StoreId,
 };
+use quorate_serde_check::PayloadSchema;
 
 use crate::cluster_version::ClusterVersion;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};

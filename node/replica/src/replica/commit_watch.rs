@@ -4,8 +4,8 @@
 //! and no election ends it. A *generation* is a term or a ballot.
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Engine, Generation, Index, Time};
+use quorate_mutation::mutated;
 
 use crate::health::text::approximate;
 use crate::replica::Replica;

@@ -4,10 +4,10 @@
 //! a term or a ballot. A message *asserts* a durable state of its sender, such as a vote or an
 //! acknowledgement.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     After, Effects, Engine, Event, Index, NodeId, Outcome, Outgoing, ProposalId, Sent, SnapshotMark,
 };
+use quorate_mutation::mutated;
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};

@@ -5,8 +5,8 @@
 //! rolling change, so a node may be unable to send the entries of another member.
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Engine, Entry, Error, NodeId, Time};
+use quorate_mutation::mutated;
 
 use crate::config::{FRAME_OVERHEAD_BYTES, NodeConfig};
 use crate::message::peer_message::ForwardRefusal;

@@ -39,11 +39,11 @@ mod unsupported_peers;
 pub(crate) mod warnings;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, StopCause,
     Time, WriteSeq,
 };
+use quorate_mutation::mutated;
 
 pub use outputs::{
     Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,

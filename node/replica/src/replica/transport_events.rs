@@ -8,11 +8,11 @@
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node. The members are
 //! *steady* while their upkeep has no work and no timer.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, Role, StoreId, Time,
     TransportEvent,
 };
+use quorate_mutation::mutated;
 
 use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;

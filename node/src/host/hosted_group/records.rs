@@ -5,9 +5,9 @@
 //! hosts in a *quiescence record*. Periodic *host heartbeats* between those hosts *confirm* the
 //! record.
 
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, Time};
+use quorate_lock::lock;
+use quorate_mutation::mutated;
 use quorate_replica::Replica;
 use quorate_replica::internal::Activity;
 

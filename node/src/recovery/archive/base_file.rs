@@ -8,9 +8,9 @@ use quorate_consensus_api::internal::{Cancellation, Explain};
 use quorate_consensus_api::{ClusterId, Index};
 use quorate_replica::internal::SnapshotHeader;
 
-use crate::archive::layout::{Layout, cannot};
-use crate::backup::BackupInfo;
-use crate::history::Base;
+use crate::recovery::archive::layout::{Layout, cannot};
+use crate::recovery::backup::BackupInfo;
+use crate::recovery::history::Base;
 
 /// Opens the base `index`, and reads its description.
 pub(super) fn open(layout: &Layout, index: Index) -> Result<(Base, BackupInfo), String> {

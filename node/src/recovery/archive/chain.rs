@@ -2,8 +2,8 @@
 
 use quorate_consensus_api::{Entry, Index};
 
-use crate::archive::entry_file::EntryFile;
-use crate::archive::layout::{Layout, Span, Spans};
+use crate::recovery::archive::entry_file::EntryFile;
+use crate::recovery::archive::layout::{Layout, Span, Spans};
 
 /// A reader of consecutive entries, which checks that each file continues the previous file.
 #[derive(Debug)]

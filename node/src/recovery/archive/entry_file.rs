@@ -10,8 +10,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_consensus_api::internal::Padded;
 use quorate_consensus_api::{ClusterId, Entry, GroupId, Index, Wire, record, wire};
 
-use crate::archive::layout::{DIRECTORY_ENTRIES, Layout, Span, cannot};
 use crate::handle::archive::ArchiveTail;
+use crate::recovery::archive::layout::{DIRECTORY_ENTRIES, Layout, Span, cannot};
 
 const MAGIC: &[u8; 8] = b"QRMARCH\n";
 const VERSION: u32 = 1;

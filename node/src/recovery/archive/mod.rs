@@ -22,14 +22,15 @@ pub(crate) mod writer;
 
 use std::path::{Path, PathBuf};
 
-use quorate_consensus_api::internal::{Cancellation, program_name};
+use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{ClusterId, Entry, Index};
+use quorate_text::program_name;
 
 pub use self::survey::{ArchiveRange, ArchiveSurvey};
-use crate::archive::chain::Chain;
-use crate::archive::layout::{Layout, Span};
-use crate::archive::survey::Surveyor;
-use crate::history::{Base, History, HistoryError, HistoryInfo, Until};
+use crate::recovery::archive::chain::Chain;
+use crate::recovery::archive::layout::{Layout, Span};
+use crate::recovery::archive::survey::Surveyor;
+use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
 
 /// Size in bytes at which [`History::entries`] reads no further file.
 const PIECE_BYTES: usize = 1 << 20;

@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{ChangePosition, Index, LogTime};
 
-use crate::archive::base_file;
-use crate::archive::chain::read_linked;
-use crate::archive::entry_file::EntryFile;
-use crate::archive::layout::{Layout, Span};
-use crate::backup::BackupInfo;
+use crate::recovery::archive::base_file;
+use crate::recovery::archive::chain::read_linked;
+use crate::recovery::archive::entry_file::EntryFile;
+use crate::recovery::archive::layout::{Layout, Span};
+use crate::recovery::backup::BackupInfo;
 
 /// Maximum number of faults that a survey describes.
 const FAULTS_MAX: usize = 100;

@@ -4,21 +4,21 @@ use std::fs;
 
 use bytes::{BufMut, Bytes};
 use futures::FutureExt;
-use quorate_consensus_api::internal::PayloadSchema;
 use quorate_consensus_api::{
     ChangePosition, ClusterName, EntryKind, Generation, GroupId, LogTime, Membership, NodeId, Prng,
     ProposalId,
 };
 use quorate_replica::ClusterVersion;
+use quorate_serde_check::PayloadSchema;
 use tempfile::TempDir;
 
 use super::entry_file::EntryFile;
 use super::writer::ArchiveWriter;
 use super::*;
-use crate::backup::BackupInfo;
-use crate::backup::format::BackupWriter;
 use crate::handle::archive::ArchiveTail;
-use crate::history::entries_until;
+use crate::recovery::backup::BackupInfo;
+use crate::recovery::backup::format::BackupWriter;
+use crate::recovery::history::entries_until;
 
 const CLUSTER: ClusterId = ClusterId(*b"0123456789abcdef");
 const OTHER_CLUSTER: ClusterId = ClusterId([9; 16]);

@@ -15,11 +15,11 @@ use quorate_consensus_api::{ClusterId, Index, LogTime};
 use quorate_durable::Access;
 use quorate_durable::internal::{Claim, LockedFile, Purpose, SYNC_BYTES};
 
-use crate::archive::base_file;
-use crate::archive::entry_file::EntryFile;
-use crate::archive::layout::{LOCK, Layout, cannot};
-use crate::backup::BackupInfo;
 use crate::handle::archive::ArchiveTail;
+use crate::recovery::archive::base_file;
+use crate::recovery::archive::entry_file::EntryFile;
+use crate::recovery::archive::layout::{LOCK, Layout, cannot};
+use crate::recovery::backup::BackupInfo;
 
 /// The directory of the staged files.
 const STAGING: &str = "staging.tmp";

@@ -16,13 +16,13 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::internal::PayloadSchema;
 use quorate_consensus_api::{ClusterName, Index, LogTime, Membership, Wire};
 use quorate_replica::ClusterVersion;
+use quorate_serde_check::PayloadSchema;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use crate::backup::signature::ServiceSignature;
-use crate::backup::{BackupError, BackupInfo};
+use crate::recovery::backup::signature::ServiceSignature;
+use crate::recovery::backup::{BackupError, BackupInfo};
 
 const MAGIC: &[u8; 8] = b"QRMBACK\n";
 /// The first bytes of a backup of partitions, whose format `quorate-partitions` defines.

@@ -9,12 +9,13 @@
 
 pub(crate) mod format;
 pub(crate) mod signature;
+pub(crate) mod take;
 #[cfg(test)]
 mod tests;
+pub(crate) mod write_backup;
 
-use std::fmt;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use jiff::Timestamp;
 use quorate_consensus_api::internal::{Explain, Explanation};
@@ -25,7 +26,7 @@ use quorate_replica::ClusterVersion;
 use thiserror::Error;
 use tokio::io::AsyncRead;
 
-use crate::backup::format::BackupReader;
+use crate::recovery::backup::format::BackupReader;
 
 /// The description of a backup. Its `Display` output is meant for operators.
 #[derive(Clone, PartialEq, Eq, Debug)]

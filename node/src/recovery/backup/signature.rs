@@ -2,10 +2,10 @@
 
 use std::any::type_name;
 
-use quorate_consensus_api::internal::{PayloadSchema, Reads};
 use quorate_consensus_api::{Payload, StateMachine};
+use quorate_serde_check::{PayloadSchema, Reads};
 
-use crate::backup::BackupError;
+use crate::recovery::backup::BackupError;
 
 /// The name of a service, with the schema of its commands.
 ///

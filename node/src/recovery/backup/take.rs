@@ -12,9 +12,9 @@ use quorate_replica::ReadLevel;
 use quorate_replica::internal::{SnapshotHeader, panic_message};
 use tokio::io::AsyncWrite;
 
-use crate::backup::BackupInfo;
-use crate::backup::format::BackupWriter;
 use crate::handle::Node;
+use crate::recovery::backup::BackupInfo;
+use crate::recovery::backup::format::BackupWriter;
 use crate::system_clock::SystemClock;
 
 impl<S: StateMachine, D> Node<S, D> {

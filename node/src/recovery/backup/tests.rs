@@ -1,9 +1,9 @@
 //! Tests of the backup encoding. Every corruption must be detected and located.
 
 use futures::FutureExt;
-use quorate_consensus_api::internal::PayloadSchema;
 use quorate_consensus_api::{NodeId, Prng};
 use quorate_replica::internal::ClusterVersionInternals;
+use quorate_serde_check::PayloadSchema;
 
 use super::format::{BackupWriter, CHUNK_BYTES};
 use super::*;

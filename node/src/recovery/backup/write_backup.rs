@@ -12,8 +12,8 @@ use quorate_consensus_api::{
 use quorate_replica::internal::{initial_version, write_initial_snapshot};
 use tokio::io::AsyncWrite;
 
-use crate::backup::BackupInfo;
-use crate::backup::format::BackupWriter;
+use crate::recovery::backup::BackupInfo;
+use crate::recovery::backup::format::BackupWriter;
 
 /// Writes a backup of a state that no node holds, such as data imported from another system.
 /// [`restore_backup`](crate::restore_backup) bootstraps a cluster from it, under another name than

@@ -14,10 +14,10 @@ use quorate_consensus_api::{
 };
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::backup::BackupInfo;
-use crate::backup::format::BackupReader;
-use crate::history::base::BaseSnapshot;
-use crate::history::{Base, History, HistoryError, HistoryInfo, Until};
+use crate::recovery::backup::BackupInfo;
+use crate::recovery::backup::format::BackupReader;
+use crate::recovery::history::base::BaseSnapshot;
+use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
 use crate::worker::block_on::block_on;
 
 /// A backup file as a [`History`], which has one state and no entries.

@@ -14,8 +14,8 @@ use quorate_consensus_api::{
 };
 use quorate_replica::internal::{AnyApplier, StoredOrigin};
 
-use crate::backup::signature::ServiceSignature;
-use crate::history::HistoryError;
+use crate::recovery::backup::signature::ServiceSignature;
+use crate::recovery::history::HistoryError;
 use crate::worker::block_on::block_on;
 
 /// The state of a [`History`](super::History) at which a replay begins: a snapshot, or the state

@@ -1,9 +1,9 @@
 //! [`entries_until`]: the entries of a history up to an end, which may lie within an entry.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{ChangePosition, Entry, Index, record};
+use quorate_mutation::mutated;
 
-use crate::history::{History, HistoryError, Until};
+use crate::recovery::history::{History, HistoryError, Until};
 
 /// Returns the entries of `history` after the entry `after`, as far as `until` includes them, in
 /// pieces of about 1 MiB. The last entry loses its commands from the offset of `until` on.

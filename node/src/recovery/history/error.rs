@@ -5,7 +5,7 @@ use std::fmt;
 use quorate_consensus_api::internal::{Explain, Explanation};
 use quorate_consensus_api::{ChangePosition, Failure, NodeId, StartError, StorageError};
 
-use crate::backup::BackupError;
+use crate::recovery::backup::BackupError;
 
 /// The reason why a [`History`](super::History) cannot be read or replayed. Its `Display` output
 /// names the cause and the remedy.

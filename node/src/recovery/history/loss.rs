@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionOp};
 use quorate_replica::internal::{InternalRequest, RequestHeader, is_agreement};
 
-use crate::history::{History, HistoryError, Until, entries_until};
+use crate::recovery::history::{History, HistoryError, Until, entries_until};
 
 /// The part of a [`History`] that a restore leaves out. Its `Display` output is meant for
 /// operators.

@@ -10,7 +10,7 @@ use jiff::{Span, SpanRelativeTo, Timestamp};
 use quorate_consensus_api::{ChangePosition, Clock, Index, LogTime};
 use thiserror::Error;
 
-use crate::backup::Utc;
+use crate::recovery::backup::Utc;
 use crate::system_clock::SystemClock;
 
 /// The point at which a replay or a restore ends. The point itself is always excluded.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use quorate_consensus_api::{ChangePosition, Entry, Index};
 use quorate_replica::internal::{AnyApplier, Trace};
 
-use crate::history::{EntriesUntil, History, HistoryError, Until, entries_until};
+use crate::recovery::history::{EntriesUntil, History, HistoryError, Until, entries_until};
 
 /// Interval between the log lines that show the progress.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

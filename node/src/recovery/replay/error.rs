@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_consensus_api::internal::{Explain, Explanation};
 use quorate_consensus_api::{ApplyContext, ChangePosition, Failure, LogTime, Payload};
 
-use crate::history::HistoryError;
+use crate::recovery::history::HistoryError;
 
 /// The reason why a [`Replay`](super::Replay) of commands of the type `C` has ended early. Its
 /// `Display` output names the cause.

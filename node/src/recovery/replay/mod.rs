@@ -22,7 +22,7 @@ use self::cursor::{Cursor, Stride};
 pub use self::error::{FailedCommand, ReplayError};
 pub use self::rehearsal::{Difference, Rehearsal, RehearsalReport};
 pub use self::start::{ReplayStart, wait_for_history};
-use crate::history::{HistoryError, HistoryInfo, Until};
+use crate::recovery::history::{HistoryError, HistoryInfo, Until};
 
 /// A command that the cluster has applied, with its response.
 #[derive(Clone, PartialEq, Eq, Debug)]

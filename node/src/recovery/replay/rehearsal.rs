@@ -12,10 +12,10 @@ use bytes::BytesMut;
 use quorate_consensus_api::{ChangePosition, Failure, StateMachine};
 use quorate_replica::internal::{AnyApplier, Trace, catch_panic};
 
-use crate::history::{HistoryError, Until};
-use crate::replay::cursor::PROGRESS_INTERVAL;
-use crate::replay::responses::{Comparison, RecordReader, digest};
-use crate::replay::{ErrorOf, Replay, ReplayError, Step, StepOf};
+use crate::recovery::history::{HistoryError, Until};
+use crate::recovery::replay::cursor::PROGRESS_INTERVAL;
+use crate::recovery::replay::responses::{Comparison, RecordReader, digest};
+use crate::recovery::replay::{ErrorOf, Replay, ReplayError, Step, StepOf};
 
 /// The log time after the last command in which timers fire, by default.
 const TIMERS_FOR: Duration = Duration::from_secs(600);

@@ -20,8 +20,8 @@ use bytes::BytesMut;
 use encoding_rs::UTF_8;
 use quorate_consensus_api::{ChangePosition, ClusterName, Payload, StateMachine};
 
-use crate::history::{HistoryError, Until};
-use crate::replay::{ErrorOf, Replay};
+use crate::recovery::history::{HistoryError, Until};
+use crate::recovery::replay::{ErrorOf, Replay};
 
 const FIRST_LINE: &str = "quorate responses 1";
 /// Maximum length of a line in bytes, so that another kind of file is not read into memory.

@@ -8,10 +8,10 @@ use quorate_consensus_api::{ChangePosition, Failure, Index, StateMachine};
 use quorate_replica::Applier;
 use quorate_replica::internal::AnyApplier;
 
-use crate::backup::signature::ServiceSignature;
-use crate::history::{Base, History, HistoryError, Until};
-use crate::replay::cursor::Cursor;
-use crate::replay::{ErrorOf, Replay};
+use crate::recovery::backup::signature::ServiceSignature;
+use crate::recovery::history::{Base, History, HistoryError, Until};
+use crate::recovery::replay::cursor::Cursor;
+use crate::recovery::replay::{ErrorOf, Replay};
 use crate::worker::block_on::block_on;
 
 /// A history with the base of a replay, before the state machine is known.

@@ -12,7 +12,7 @@ use quorate_consensus_api::{
     StoreId, WriteSeq,
 };
 
-use crate::start::reconcile::is_checkpoint;
+use crate::start_checks::{is_checkpoint, refuse};
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 
@@ -140,11 +140,6 @@ pub(crate) async fn begin_with(
     new.submit(WriteSeq(1), batch)?;
     while poll_fn(|cx| new.poll_durable(cx)).await? < WriteSeq(1) {}
     Ok(upto)
-}
-
-/// Returns the error that the log of `node` cannot be used. In `problem`, "it" is the log.
-pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
-    StartError::Log { node, problem }
 }
 
 /// Returns the snapshot's members and addresses without their store IDs, because the stores are

@@ -21,20 +21,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Write;
 
-use quorate_consensus_api::internal::program_name;
 use quorate_consensus_api::{
     ChangePosition, ClusterId, Failure, Index, LogReader, LogStorage, Membership, NodeId,
 };
 use quorate_replica::internal::{
     ClusterContinuation, Digesting, StoredOrigin, is_rolled_back, without_stores,
 };
+use quorate_text::program_name;
 
-use crate::history::{History, HistoryError, Until, entries_until};
-use crate::start::change_engine::identity;
-use crate::start::engine_kind::EngineKind;
-use crate::start::merged_history::{MemberLog, MergedHistory};
-use crate::start::restore_history::{NewLog, Restore};
-use crate::start::unsafe_recovery::{UnsafeRecovery, cluster_name};
+use crate::recovery::history::{History, HistoryError, Until, entries_until};
+use crate::recovery::restore::change_engine::identity;
+use crate::recovery::restore::engine_kind::EngineKind;
+use crate::recovery::restore::merged_history::{MemberLog, MergedHistory};
+use crate::recovery::restore::restore_history::{NewLog, Restore};
+use crate::recovery::restore::unsafe_recovery::{UnsafeRecovery, cluster_name};
 
 const COPY_AGAIN: &str = "stop all members, and copy their logs again";
 const START_OLD: &str = "start the cluster on its old engine";

@@ -22,11 +22,11 @@ use quorate_consensus_api::{
 use quorate_replica::internal::ClusterContinuation;
 use tokio::runtime::Handle;
 
-use crate::history::base::{BaseSnapshot, read_snapshot};
-use crate::history::{Base, HistoryError};
-use crate::start::change_engine::refuse;
-use crate::start::machine::StartingMachine;
-use crate::start::replay::{End, Replay};
+use crate::recovery::history::base::{BaseSnapshot, read_snapshot};
+use crate::recovery::history::{Base, HistoryError};
+use crate::recovery::restore::replay::{End, Replay};
+use crate::start_checks::refuse;
+use crate::starting_machine::StartingMachine;
 use crate::worker::block_on::ReadSnapshot;
 use crate::worker::fallback_runtime::FallbackRuntime;
 
@@ -173,7 +173,7 @@ pub(super) fn mark_of(last: Index) -> SnapshotMark {
 }
 
 /// Returns whether `snapshot` is a deferred replay. Blocks.
-pub(super) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRuntime) -> bool {
+pub(crate) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRuntime) -> bool {
     let mut magic = [0; MAGIC.len()];
     *snapshot.mark() == mark_of(snapshot.mark().index)
         && ReadSnapshot::new(snapshot, fallback)
@@ -187,7 +187,7 @@ type Completed = (Box<dyn StartingMachine>, Box<dyn SnapshotReader>);
 
 /// Replays `deferred` into `machine`, and replaces it with a snapshot that has the members of
 /// `mark`. After a change of engine, the snapshot belongs to `continuation`. Blocks.
-pub(super) fn complete(
+pub(crate) fn complete(
     machine: Box<dyn StartingMachine>,
     deferred: Box<dyn SnapshotReader>,
     snapshots: &dyn SnapshotStorage,

@@ -8,9 +8,9 @@ use quorate_consensus_api::{
 };
 use quorate_replica::internal::SnapshotHeader;
 
-use crate::history::base::{BaseSnapshot, read_snapshot};
-use crate::history::{Base, History, HistoryError, HistoryInfo, Until};
-use crate::start::replay::entry_gone;
+use crate::recovery::history::base::{BaseSnapshot, read_snapshot};
+use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
+use crate::recovery::restore::replay::entry_gone;
 use crate::worker::block_on::block_on;
 
 /// Bytes per read from the log.

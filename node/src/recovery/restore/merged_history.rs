@@ -16,9 +16,9 @@ use quorate_consensus_api::{
     Entry, Generation, Index, LogReader, LogSummary, Membership, NodeId, SnapshotMark, StoreId,
 };
 
-use crate::history::{Base, History, HistoryError, HistoryInfo, Until};
-use crate::start::log_history::READ_BYTES;
-use crate::start::replay::entry_gone;
+use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
+use crate::recovery::restore::log_history::READ_BYTES;
+use crate::recovery::restore::replay::entry_gone;
 use crate::worker::block_on::block_on;
 
 /// Maximum number of entries per read. Each needs a comparison of the logs.

@@ -13,8 +13,8 @@ use quorate_consensus_api::{
 use quorate_replica::internal::{AnyApplier, ClusterContinuation};
 use tokio::sync::watch;
 
-use crate::history::{Base, HistoryError, last_before};
-use crate::start::reconcile::check_persisted_index;
+use crate::recovery::history::{Base, HistoryError, last_before};
+use crate::start_checks::check_persisted_index;
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
 /// Minimum time between two log lines about the progress.

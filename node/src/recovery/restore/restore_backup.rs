@@ -20,13 +20,13 @@ use quorate_replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;
 use tokio::sync::watch;
 
-use crate::backup::format::BackupReader;
-use crate::backup::signature::ServiceSignature;
-use crate::backup::{BackupError, BackupInfo};
-use crate::start::builder::check_members;
-use crate::start::change_engine::{attach_empty, begin_after_snapshot, refuse};
-use crate::start::engine_kind::EngineKind;
-use crate::start::unsafe_recovery::{NewCluster, cluster_name};
+use crate::recovery::backup::format::BackupReader;
+use crate::recovery::backup::signature::ServiceSignature;
+use crate::recovery::backup::{BackupError, BackupInfo};
+use crate::recovery::restore::change_engine::{attach_empty, begin_after_snapshot};
+use crate::recovery::restore::engine_kind::EngineKind;
+use crate::recovery::restore::unsafe_recovery::{NewCluster, cluster_name};
+use crate::start_checks::{check_members, refuse};
 use crate::worker::block_on::{Owner, block_on, block_on_owned, run_on_thread};
 
 /// Restores a backup into any log storage. For a data directory, use `quorate::offline::restore`.

@@ -14,13 +14,14 @@ use quorate_replica::Applier;
 use quorate_replica::internal::ClusterContinuation;
 use tokio::sync::watch;
 
-use crate::backup::signature::ServiceSignature;
-use crate::history::{Base, History, HistoryError, Until, entries_until};
-use crate::start::builder::check_members;
-use crate::start::change_engine::{attach_empty, begin_after_snapshot, begin_with, refuse};
-use crate::start::deferred_replay::{self, Header};
-use crate::start::replay::{End, Replay};
-use crate::start::unsafe_recovery::{NewCluster, cluster_name};
+use crate::recovery::backup::signature::ServiceSignature;
+use crate::recovery::history::{Base, History, HistoryError, Until, entries_until};
+use crate::recovery::restore::change_engine::{attach_empty, begin_after_snapshot, begin_with};
+use crate::recovery::restore::deferred_replay;
+use crate::recovery::restore::deferred_replay::Header;
+use crate::recovery::restore::replay::{End, Replay};
+use crate::recovery::restore::unsafe_recovery::{NewCluster, cluster_name};
+use crate::start_checks::{check_members, refuse};
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
 /// The owner of a new log.

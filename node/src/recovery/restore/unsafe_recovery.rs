@@ -25,15 +25,14 @@ use quorate_consensus_api::{
 };
 use quorate_replica::internal::{StoredOrigin, without_stores};
 
-use crate::history::{History, HistoryError, HistoryInfo};
-use crate::start::builder::check_members;
-use crate::start::change_engine::{identity, refuse};
-use crate::start::deferred_replay;
-use crate::start::engine_kind::EngineKind;
-use crate::start::log_history::LogHistory;
-use crate::start::merged_history::MemberLog;
-use crate::start::reconcile::is_checkpoint;
-use crate::start::restore_history::{NewLog, Restore};
+use crate::recovery::history::{History, HistoryError, HistoryInfo};
+use crate::recovery::restore::change_engine::identity;
+use crate::recovery::restore::deferred_replay;
+use crate::recovery::restore::engine_kind::EngineKind;
+use crate::recovery::restore::log_history::LogHistory;
+use crate::recovery::restore::merged_history::MemberLog;
+use crate::recovery::restore::restore_history::{NewLog, Restore};
+use crate::start_checks::{check_members, is_checkpoint, refuse};
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 

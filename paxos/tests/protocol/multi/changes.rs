@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use quorate_consensus_api::{
-    Effects, Engine, EntryKind, Event, Index, NodeId, Outcome, ReadRound, Refusal, Role,
+    Effects, Engine, EntryKind, Event, Index, NodeId, Outcome, Refusal, Role,
 };
+use quorate_engine::ReadRound;
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{

@@ -1,6 +1,7 @@
 //! Input that no correct member sends, next to the smallest input that is valid.
 
-use quorate_consensus_api::{Index, ReadRound, Role};
+use quorate_consensus_api::{Index, Role};
+use quorate_engine::ReadRound;
 use quorate_paxos::{Body, NOOPS_MAX};
 
 use crate::multi::{ACCEPT, Cluster, ClusterExt, ballot, is_prepare, leader_info, sizes, voters};

@@ -44,7 +44,8 @@ mod status;
 mod stores;
 mod transfers;
 
-use quorate_consensus_api::{Entry, Event, Generation, Index, NodeId, ReadRound, StoreId};
+use quorate_consensus_api::{Entry, Event, Generation, Index, NodeId, StoreId};
+use quorate_engine::ReadRound;
 use quorate_paxos::{
     Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, QuorumConfig, Quorums,
 };

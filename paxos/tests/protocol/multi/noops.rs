@@ -1,7 +1,8 @@
 //! Ranges of no-ops: one message fills a hole, or a window, however many slots it has.
 
 use bytes::BytesMut;
-use quorate_consensus_api::{Entry, EntryKind, FlowLimits, Index, Message as _, ReadRound, Role};
+use quorate_consensus_api::{Entry, EntryKind, FlowLimits, Index, Message as _, Role};
+use quorate_engine::ReadRound;
 use quorate_paxos::{Body, NOOPS_MAX};
 
 use crate::multi::{

@@ -1,6 +1,7 @@
 //! Phase 2: values are chosen per slot, by a quorum of members, at one ballot.
 
-use quorate_consensus_api::{FlowLimits, Generation, Index, Outcome, ReadRound, Refusal, Role};
+use quorate_consensus_api::{FlowLimits, Generation, Index, Outcome, Refusal, Role};
+use quorate_engine::ReadRound;
 use quorate_paxos::Body;
 
 use crate::multi::{ACCEPT, Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, timing};

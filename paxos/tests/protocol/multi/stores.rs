@@ -1,6 +1,7 @@
 //! The leader records the store of a member, which is the ID of its disk, in a membership entry.
 
-use quorate_consensus_api::{Engine, MembershipChange, NodeId, Outcome, Refusal};
+use quorate_consensus_api::{Engine, NodeId, Outcome, Refusal};
+use quorate_engine::MembershipChange;
 
 use crate::multi::{Cluster, ClusterExt, idle, is_accepted, is_learn, with_learners};
 

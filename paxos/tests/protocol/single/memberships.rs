@@ -1,8 +1,7 @@
 //! The stores and addresses in a membership, and the conditions for each step of a change.
 
-use quorate_consensus_api::{
-    Engine, Event, Index, Membership, MembershipChange, NodeId, Outcome, Role, StoreId,
-};
+use quorate_consensus_api::{Engine, Event, Index, Membership, NodeId, Outcome, Role, StoreId};
+use quorate_engine::MembershipChange;
 use quorate_paxos::PaxosConfig;
 
 use super::{Cluster, ClusterExt, timing, voters};

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_consensus_api::StorageError;
-use quorate_consensus_api::internal::mutation::mutated;
+use quorate_mutation::mutated;
 
 use crate::disk::{File, Folder};
 use crate::format::segment::{self, UNFINISHED};

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::StorageError;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::disk::{File, Folder, is_out_of_files};
 use crate::io_thread::IoThread;

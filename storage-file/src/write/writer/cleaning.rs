@@ -8,8 +8,8 @@
 //! A *write group* is the batches that share one write and one sync. An entry is *live* until it is
 //! truncated, overwritten or compacted.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Batch, Index, Op, StorageError};
+use quorate_mutation::mutated;
 
 use super::Writer;
 use crate::format::operation::LogId;

@@ -17,8 +17,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Op, StorageError, StoreId, WriteSeq};
+use quorate_mutation::mutated;
 
 use crate::disk::{File, Folder, is_full};
 use crate::format::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES, Section};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{StorageError, StoreId};
+use quorate_lock::lock;
 
 use super::Writer;
 use crate::disk::{File, Folder};

@@ -13,9 +13,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_consensus_api::internal::lock;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{StorageError, StoreId, WriteSeq};
+use quorate_lock::lock;
+use quorate_mutation::mutated;
 
 use super::cleaning::Cleaning;
 use super::rotation::{Seal, begin_segment};

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_consensus_api::{ElectionTimers, Membership, NodeId, StoreId, Time, Timing};
+use quorate_consensus_api::{Membership, NodeId, StoreId, Time, Timing};
+use quorate_engine::ElectionTimers;
 
 const START: Time = Time(7_000_000_000);
 const LEADER: NodeId = NodeId(1);

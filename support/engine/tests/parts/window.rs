@@ -1,6 +1,7 @@
 //! Tests of flow control: `Window` and `FlowLimits`.
 
-use quorate_consensus_api::{FlowLimits, Index, StartError, Window};
+use quorate_consensus_api::{FlowLimits, Index, StartError};
+use quorate_engine::Window;
 
 /// Returns a window with the frames 3 to 4, of 10 bytes, and 5 to 9, of 20 bytes.
 fn with_2_frames() -> Window {

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
+use quorate_mutation::mutated;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -11,7 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate_consensus_api::Error;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use tokio::time::Instant;
 
 use super::OVERHEAD_BYTES;

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::membership::Membership;
-use crate::primitives::identity::{Incarnation, NodeId};
+use quorate_consensus_api::{Incarnation, Membership, NodeId};
 
 /// A record `T` of the requests that were received from each incarnation of each node.
 ///

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use quorate_consensus_api::{Incarnation, Membership, NodeId, Prng};
+
 use super::recent_requests::{RecentRequests, RequestState};
 use super::table::DedupTable;
-use crate::{Incarnation, Membership, NodeId, Prng};
 
 /// A record of up to three requests and ten bytes of responses.
 type SmallRecord = RecentRequests<u64, 3, 10>;

@@ -21,7 +21,7 @@ use super::schema::{FieldOrVariant, JSON_VALUE, Node, Scalar, Schema};
 /// # Errors
 /// Fails if the output is full, or if the value certainly does not decode.
 #[inline]
-pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
+pub fn write<T: Serialize + ?Sized, F: Flavor>(
     value: &T,
     schema: &'static Schema,
     format: Format,

@@ -7,7 +7,7 @@
 //! A fingerprint only compares a value with its decoded copy, within one process. It is never
 //! stored or sent, so it may change, and a cheap 64-bit hash suffices.
 //!
-//! The [`canonical`](crate::encoding::canonical) digest also hashes a value, but cannot serve here.
+//! The [`canonical`](crate::canonical) digest also hashes a value, but cannot serve here.
 //! It omits types, so it misses a value that decodes as another type with the same bytes. It also
 //! depends on the order of every sequence that it does not recognize as a `HashSet`. Members store
 //! that digest, so neither property can change.
@@ -20,7 +20,7 @@ use super::Format;
 use super::mismatch::CheckError;
 
 /// Returns the fingerprint of a value, or `None` if its `Serialize` implementation fails.
-pub(crate) fn fingerprint<T: Serialize + ?Sized>(value: &T, format: Format) -> Option<u64> {
+pub fn fingerprint<T: Serialize + ?Sized>(value: &T, format: Format) -> Option<u64> {
     value.serialize(Fingerprint::new(format)).ok()
 }
 

@@ -8,7 +8,7 @@ use super::Format;
 /// A difference between what `Serialize` writes and what `Deserialize` asks for. A later variant is
 /// the likelier cause of a failure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// The schema is unknown at this position.
     Unverified,
     /// Another kind of value is written than is read, or a sequence misstates its length.
@@ -41,7 +41,7 @@ pub(crate) enum Cause {
 
 /// The place of a mismatch within a type, for error messages. An unknown name is empty.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Location {
+pub struct Location {
     /// The name of the struct or enum.
     owner: &'static str,
     /// The name of the field or variant.
@@ -49,7 +49,8 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    pub(crate) const UNKNOWN: Self = Self::of_type("");
+    /// The location without names.
+    pub const UNKNOWN: Self = Self::of_type("");
 
     pub(crate) const fn of_type(owner: &'static str) -> Self {
         Self::of_member(owner, "")
@@ -62,10 +63,13 @@ impl Location {
 
 /// A cause, and the last struct field or enum variant before it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Mismatch {
-    pub(crate) cause: Cause,
-    pub(crate) location: Location,
-    pub(crate) format: Format,
+pub struct Mismatch {
+    /// How the value differs from its schema.
+    pub cause: Cause,
+    /// Where the value differs.
+    pub location: Location,
+    /// The format in which the value was encoded.
+    pub format: Format,
 }
 
 const USE_JSON: &str =
@@ -149,11 +153,11 @@ impl fmt::Display for Mismatch {
 /// The error of the checking serializer. Boxed to keep small the `Result` that every serializer
 /// call returns.
 #[derive(Debug)]
-pub(crate) struct CheckError(pub(crate) Box<CheckErrorKind>);
+pub struct CheckError(pub Box<CheckErrorKind>);
 
 /// The content of a [`CheckError`].
 #[derive(Debug)]
-pub(crate) enum CheckErrorKind {
+pub enum CheckErrorKind {
     /// The output accepts no more bytes.
     OutputFull,
     /// The value cannot be serialized or certainly does not decode, for this reason.
@@ -202,7 +206,7 @@ impl serde::ser::Error for CheckError {
 
 /// Returns the error message for a rejected value of the type `name`.
 #[cold]
-pub(crate) fn refusal(name: &str, reason: &dyn fmt::Display) -> String {
+pub fn refusal(name: &str, reason: &dyn fmt::Display) -> String {
     format!("a value of `{name}` would not decode as it was encoded: {reason}")
 }
 

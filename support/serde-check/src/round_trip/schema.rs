@@ -10,11 +10,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use quorate_lock::lock;
 use serde::de::DeserializeOwned;
 
 use super::Format;
 use super::probe::{self, Observation, PathStep, Request};
-use crate::poison::lock;
 
 /// The position of a node in its schema.
 pub(crate) type NodeIndex = usize;
@@ -81,7 +81,7 @@ pub(crate) struct FieldOrVariant {
 
 /// The nodes of a type. They form a graph, because a type may contain itself.
 #[derive(Debug)]
-pub(crate) struct Schema {
+pub struct Schema {
     pub(crate) nodes: Vec<Node>,
     root: NodeIndex,
 }
@@ -100,7 +100,7 @@ thread_local! {
 impl Schema {
     /// Returns the schema of `T`. The first call for a type records it.
     #[inline]
-    pub(crate) fn of<T: DeserializeOwned + 'static>(format: Format) -> &'static Self {
+    pub fn of<T: DeserializeOwned + 'static>(format: Format) -> &'static Self {
         let key = (TypeId::of::<T>(), format);
         let cached = THREAD_CACHE.try_with(|cache| {
             let schemas = cache.borrow();

@@ -12,8 +12,8 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::lock;
 use quorate_consensus_api::{Payload, SerdePayload};
+use quorate_lock::lock;
 
 /// The kind of a value that has no variants.
 const ANY: &str = "_";

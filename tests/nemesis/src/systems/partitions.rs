@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use quorate::NodeId;
 use quorate::client::Secret;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_partitions::{GroupReport, Map, Partition, PartitionsAdmin, RemotePartitions, Report};
 use quorate_testkit::Random;
 use tokio::runtime::Runtime;

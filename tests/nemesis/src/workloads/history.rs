@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_testkit::Random;
 
 use super::store::{Action, Failure, Step, Store, is_read_only};

@@ -16,8 +16,8 @@ use std::{iter, panic, thread};
 
 use clap::ValueEnum;
 use quorate::config::ClientConfig;
-use quorate_consensus_api::internal::lock;
 use quorate_load::{Table, rounds};
+use quorate_lock::lock;
 use quorate_network::Link;
 use tokio::runtime::Builder;
 

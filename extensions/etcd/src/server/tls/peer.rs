@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate::transport::TransportError;
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_net::tls::{CertificateAudit, CertificateUsage, Source, caller};
 use quorate_net::{ByteStream, RefusalLog};
 use tokio_rustls::rustls::pki_types::ServerName;

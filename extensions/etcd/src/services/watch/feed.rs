@@ -6,9 +6,9 @@ use std::task::{Context, Poll, ready};
 
 use futures::future::{AbortHandle, Abortable, Pending, abortable, pending};
 use futures::{FutureExt, Stream};
-use quorate_consensus_api::internal::lock;
 use quorate_coordination::internal::{UnreadChanges, poll_unread};
 use quorate_coordination::{Event, KeyRange, Refusal, Revision, Watch};
+use quorate_lock::lock;
 
 use crate::services::watch::batch::{ResponseBatch, event_bytes};
 use crate::wire::WatchCreateRequest;

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::Prng;
 use quorate_consensus_api::internal::database::Database;
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use self::counter::{Counter, Disk, response};
 use super::*;

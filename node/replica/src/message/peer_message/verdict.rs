@@ -3,9 +3,9 @@
 //! for that member.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::internal::{Encoding, Zeros};
 use quorate_consensus_api::{Index, MessageError, StoreId, Wire, wire};
+use quorate_mutation::mutated;
 
 /// The sender's record of the receiver's store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,8 +10,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
 use quorate_consensus_api::{Engine, Index, Repair, StorageError, Time};
+use quorate_retry::Backoff;
 
 use crate::format::reserved_sessions::time_tick;
 use crate::replica::requests::proposals::InternalProposal;

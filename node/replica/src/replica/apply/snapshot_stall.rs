@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Engine, Index, Time};
+use quorate_mutation::mutated;
 
 use crate::config::NodeConfig;
 use crate::health::text::{approximate, byte_size};

@@ -18,8 +18,8 @@
 #[cfg(test)]
 mod tests;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Frame, Index, NodeId, Time};
+use quorate_mutation::mutated;
 
 use crate::config::NodeConfig;
 use crate::replica::outputs::OutgoingFrame;

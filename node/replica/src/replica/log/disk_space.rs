@@ -5,8 +5,8 @@
 //! with commands. The log is written in order, so a command that does not fit would block votes,
 //! and the compactions that free space.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{DiskSpace, Entry, EntryKind};
+use quorate_mutation::mutated;
 
 use crate::replica::context::Context;
 

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Entry, EntryRange, Index, NodeId};
+use quorate_mutation::mutated;
 
 use crate::message::attachment::Attachment;
 use crate::replica::log::cache::Cache;

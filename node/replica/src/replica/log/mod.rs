@@ -7,8 +7,8 @@ pub(crate) mod disk_space;
 pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Batch, Effects, Index, Op, Time, WriteSeq};
+use quorate_mutation::mutated;
 
 use self::cache::Cache;
 use self::disk_space::DiskSpaceMonitor;

@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Batch, Index, Outgoing, WriteSeq};
+use quorate_mutation::mutated;
 
 /// Maximum number of writes in flight.
 const IN_FLIGHT_MAX: usize = 8;

@@ -8,10 +8,10 @@ mod timekeeper;
 
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
 use quorate_consensus_api::{
     Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, Time, record,
 };
+use quorate_retry::Backoff;
 
 use crate::format::reserved_sessions::{is_time_tick, time_tick};
 use crate::message::peer_message::{ClockMessage, PeerMessage};

@@ -19,8 +19,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{LogTime, Membership, NodeId, Time};
+use quorate_mutation::mutated;
 
 use crate::message::peer_message::ClockReading;
 

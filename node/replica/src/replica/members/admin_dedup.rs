@@ -7,8 +7,8 @@
 //!
 //! An *incarnation* is one run of a node.
 
-use quorate_consensus_api::internal::{DedupTable, RecentRequests, RequestState};
 use quorate_consensus_api::{Membership, ProposalId};
+use quorate_retry::{DedupTable, RecentRequests, RequestState};
 
 use crate::format::admin_sequence::AdminSequence;
 use crate::message::admin_request::AdminOutcome;

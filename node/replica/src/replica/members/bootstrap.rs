@@ -25,12 +25,13 @@ pub(crate) mod decision;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
-use quorate_consensus_api::internal::{Lineage, program_name};
+use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{
     Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId,
     Time,
 };
+use quorate_mutation::mutated;
+use quorate_text::program_name;
 
 use self::decision::BootstrapDecision;
 use crate::message::hello::Hello;

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::PayloadSchema;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     Engine, Error, Event, Generation, Index, Membership, NodeId, PeerConnection, ProposalId,
     ReadId, Time,
 };
+use quorate_mutation::mutated;
+use quorate_serde_check::PayloadSchema;
 
 use crate::cluster_version::ClusterVersion;
 use crate::config::NodeConfig;

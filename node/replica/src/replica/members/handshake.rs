@@ -13,8 +13,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{ClusterId, Index, Membership, NodeId, StoreId, Time};
+use quorate_mutation::mutated;
 
 use crate::message::hello::Hello;
 use crate::message::peer_message::{NodeMessage, PeerMessage, StoreVerdict};

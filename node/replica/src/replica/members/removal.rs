@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Index, LogSummary, Membership, NodeId, SnapshotMark, Time};
+use quorate_mutation::mutated;
 
 use crate::message::peer_message::PeerMessage;
 use crate::replica::context::Context;

@@ -12,8 +12,8 @@
 //! The *origin* is the cluster ID, with the digest of the cluster's initial state. A *store* is a
 //! node's disk, identified by a random ID.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Incompatibility, Index, LogSummary, Membership, NodeId};
+use quorate_mutation::mutated;
 
 use crate::origin::initial_state::InitialState;
 use crate::replica::context::Context;

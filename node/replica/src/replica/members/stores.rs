@@ -14,8 +14,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Index, Membership, NodeId, StoreId};
+use quorate_mutation::mutated;
 
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
 use crate::replica::context::Context;

@@ -15,8 +15,8 @@ mod finalize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::PayloadSchema;
 use quorate_consensus_api::{Membership, NodeId, Role, Time};
+use quorate_serde_check::PayloadSchema;
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::message::peer_message::{NodeMessage, PeerMessage};

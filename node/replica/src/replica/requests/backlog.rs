@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{EntryKind, Time};
+use quorate_mutation::mutated;
 
 use crate::replica::requests::queue::{ProposalBatch, Queue};
 

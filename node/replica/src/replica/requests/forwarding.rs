@@ -4,9 +4,9 @@
 //! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::DedupTable;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Entry, EntryKind, Membership, NodeId, ProposalId};
+use quorate_mutation::mutated;
+use quorate_retry::DedupTable;
 
 use crate::format::agreement::Agreement;
 use crate::format::request_header::RequestHeader;

@@ -13,10 +13,10 @@ pub(crate) mod reads;
 pub(crate) mod stage;
 pub(crate) mod waiting_list;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     Effects, Error, Generation, Identity, Index, NodeId, Outcome, ReadId, Refusal,
 };
+use quorate_mutation::mutated;
 
 use self::forwarding::Forwarding;
 use self::proposals::{Proposals, TIMED_OUT};

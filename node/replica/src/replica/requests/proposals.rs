@@ -11,8 +11,8 @@ mod stages;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Entry, Error, Generation, Identity, LogTime, ProposalId, Time};
+use quorate_mutation::mutated;
 
 use self::stages::{AwaitedEvents, Progress};
 use crate::replica::outputs::Tickets;

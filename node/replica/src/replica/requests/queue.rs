@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{
     Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, Time,
 };
+use quorate_mutation::mutated;
 
 use crate::format::request_header::RequestHeader;
 use crate::replica::outputs::Tickets;

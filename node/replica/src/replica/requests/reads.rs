@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use std::slice;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Error, Generation, Incarnation, Index, NodeId, ReadId, Time};
+use quorate_mutation::mutated;
 
 use crate::read_level::ReadLevel;
 use crate::replica::requests::freshness::Freshness;

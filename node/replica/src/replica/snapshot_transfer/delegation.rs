@@ -9,8 +9,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Index, NodeId, Time};
+use quorate_mutation::mutated;
 
 use crate::replica::apply::retention::NO_INDEX;
 

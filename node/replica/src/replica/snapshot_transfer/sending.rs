@@ -13,9 +13,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Index, NodeId, Time};
+use quorate_mutation::mutated;
+use quorate_retry::Backoff;
 
 use crate::replica::apply::retention::NO_INDEX;
 use crate::replica::outputs::{Chunk, ChunkRead};

@@ -3,8 +3,8 @@
 //!
 //! An *impairment* is a reason why a voter would be a poor leader.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Engine, NodeId, Time};
+use quorate_mutation::mutated;
 
 use crate::message::impairment::Impairment;
 use crate::replica::Replica;

@@ -25,9 +25,9 @@ mod snapshot_failures;
 
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Engine, Error, Generation, Index, NodeId, Time, WriteSeq};
+use quorate_mutation::mutated;
+use quorate_retry::Backoff;
 
 use crate::log_field::log_field;
 use crate::message::impairment::Impairment;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{NodeId, Time};
+use quorate_mutation::mutated;
 
 use crate::replica::context::Context;
 use crate::replica::succession::{LASTING_ROUNDS, rounds, timeouts};

@@ -7,7 +7,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use quorate_partitions::KeyRange;
 use quorate_transactions::{Error, Table, Tablet, Transaction, TransactionName};
 

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use serde_json::{Value, json};
 
 use super::{Gateway, number};

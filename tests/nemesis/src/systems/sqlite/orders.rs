@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Result, bail, ensure};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 use replicated_sqlite::{Command, Statement, Value};
 
 use super::feed::Feed;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use quorate_consensus_api::internal::lock;
+use quorate_lock::lock;
 
 use crate::cluster::{CLIENT_HOST, host_address};
 use crate::workloads::store::REQUEST_TIMEOUT;

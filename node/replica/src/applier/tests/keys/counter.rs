@@ -6,13 +6,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use quorate_consensus_api::internal::{Cancellation, lock};
 use quorate_consensus_api::{
     ApplyContext, Failure, Index, LogTime, Raw, StateMachine, snapshot_with_serde,
 };
+use quorate_lock::lock;
 use serde::{Deserialize, Serialize};
 
 /// Counts its commands. A command is the length of its response.

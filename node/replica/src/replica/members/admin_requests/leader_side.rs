@@ -3,8 +3,8 @@
 //! An *admin request* is a membership change or a leadership transfer. The *effective* membership
 //! is the engine's membership, which may be uncommitted. An *incarnation* is one run of a node.
 
-use quorate_consensus_api::internal::RequestState;
 use quorate_consensus_api::{Membership, Outcome, ProposalId, Refusal};
+use quorate_retry::RequestState;
 
 use crate::message::admin_request::AdminOutcome;
 use crate::message::peer_message::PeerMessage;

@@ -9,8 +9,8 @@
 //! node's disk, identified by a random ID. A *hello* identifies the sender's cluster in a
 //! handshake.
 
-use quorate_consensus_api::internal::mutation::mutated;
 use quorate_consensus_api::{Identity, Membership, NodeId};
+use quorate_mutation::mutated;
 
 use crate::message::hello::Hello;
 use crate::origin::Origin;

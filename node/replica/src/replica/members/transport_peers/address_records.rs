@@ -18,8 +18,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::internal::Backoff;
 use quorate_consensus_api::{Generation, Membership, NodeId, Time};
+use quorate_retry::Backoff;
 
 use crate::message::admin_request::{AdminOutcome, check_addresses};
 use crate::message::peer_message::PeerMessage;

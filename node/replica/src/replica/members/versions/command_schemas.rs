@@ -23,8 +23,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_consensus_api::internal::{PayloadSchema, Reads};
 use quorate_consensus_api::{Entry, Error, Membership, NodeId, Time};
+use quorate_serde_check::{PayloadSchema, Reads};
 
 use crate::replica::context::Context;
 use crate::replica::requests::proposals::Proposals;
