@@ -53,7 +53,7 @@
 //! | `format` | the readers of cluster names in stored data |
 //! | `cli` | the command line and its subcommands |
 
-// The root package has this crate as a dev-dependency under any combination of features.
+// Each feature must compile alone.
 #![cfg(all(
     feature = "__engine",
     feature = "tcp",

@@ -23,7 +23,7 @@
 //! | `tls` | TLS for all ports |
 //! | `raft`, on by default; `multi-paxos`; `paxos` | that engine; at least one is needed |
 
-// The example kv of the root package has this crate as a dependency under any combination of features.
+// Each feature must compile alone.
 #![cfg(feature = "__engine")]
 
 #[cfg(feature = "program")]

@@ -47,11 +47,11 @@ pub(crate) struct Restore {
 /// directory, and the remedy.
 pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
     let engine = match options.engine {
-        #[cfg(feature = "__raft")]
+        #[cfg(feature = "raft")]
         EngineChoice::Raft => EngineKind::of::<quorate::Raft>(),
-        #[cfg(feature = "__multi-paxos")]
+        #[cfg(feature = "multi-paxos")]
         EngineChoice::MultiPaxos => EngineKind::of::<quorate::MultiPaxos>(),
-        #[cfg(feature = "__paxos")]
+        #[cfg(feature = "paxos")]
         EngineChoice::Paxos => EngineKind::of::<quorate::Paxos>(),
     };
     let read_error = |error| {

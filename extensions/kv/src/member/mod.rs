@@ -73,7 +73,7 @@ impl RedisPorts {
         store: &StoreOptions,
         configure: impl FnOnce(&mut Configs),
     ) -> Result<(Self, MemberSetup), Explanation> {
-        #[cfg(feature = "__paxos")]
+        #[cfg(feature = "paxos")]
         if store.lease_drift_ppm.is_some()
             && member.common.engine == Some(EngineChoice::Paxos.into())
         {

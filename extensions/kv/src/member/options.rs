@@ -17,52 +17,36 @@ use crate::units::{bytes, milliseconds, name, seconds};
 /// The engines that are compiled in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum EngineChoice {
-    #[cfg(feature = "__raft")]
+    #[cfg(feature = "raft")]
     Raft,
-    #[cfg(feature = "__multi-paxos")]
+    #[cfg(feature = "multi-paxos")]
     MultiPaxos,
-    #[cfg(feature = "__paxos")]
+    #[cfg(feature = "paxos")]
     Paxos,
 }
 
 impl EngineChoice {
-    /// The engines of kv's public features. A build of the whole workspace compiles in further
-    /// engines, because the root package passes its unified features on to its example kv.
-    const OWN: &[Self] = &[
-        #[cfg(feature = "raft")]
-        Self::Raft,
-        #[cfg(feature = "multi-paxos")]
-        Self::MultiPaxos,
-        #[cfg(feature = "paxos")]
-        Self::Paxos,
-    ];
-
-    /// Returns the engine of a new log: the last of `own`. Only the example kv is built without a
-    /// public feature, and gets the last engine that is compiled in.
-    fn default_among(own: &[Self]) -> Self {
-        let engine = own.last().or(Self::value_variants().last());
-        *engine.expect("this crate is empty without an engine")
-    }
-
     pub(crate) fn name(self) -> EngineName {
         EngineName(Engine::from(self).name())
     }
 }
 
 impl Default for EngineChoice {
+    /// Returns the engine of a new log: the last engine that is compiled in.
     fn default() -> Self {
-        Self::default_among(Self::OWN)
+        let engine = Self::value_variants().last();
+        *engine.expect("this crate is empty without an engine")
     }
 }
 
 impl From<EngineChoice> for Engine {
     fn from(choice: EngineChoice) -> Self {
         match choice {
-            #[cfg(feature = "__raft")]
+            #[cfg(feature = "raft")]
             EngineChoice::Raft => Self::Raft,
-            #[cfg(feature = "__multi-paxos")]
+            #[cfg(feature = "multi-paxos")]
             EngineChoice::MultiPaxos => Self::MultiPaxos,
-            #[cfg(feature = "__paxos")]
+            #[cfg(feature = "paxos")]
             EngineChoice::Paxos => Self::Paxos,
         }
     }
@@ -140,11 +124,11 @@ impl StoreOptions {
         configs.log.scrub_bytes_per_second = self.scrub_rate as u64;
         configs.log.scrub_interval = Duration::from_secs(self.scrub_interval);
         configs.client_port.connections_max = limits.connections_max;
-        #[cfg(feature = "__raft")]
+        #[cfg(feature = "raft")]
         {
             configs.raft.lease_drift_ppm_max = self.lease_drift_ppm;
         }
-        #[cfg(feature = "__multi-paxos")]
+        #[cfg(feature = "multi-paxos")]
         {
             configs.multi_paxos.lease_drift_ppm_max = self.lease_drift_ppm;
         }
@@ -158,16 +142,4 @@ fn election_timeout(text: &str) -> Result<u64, String> {
 
 fn scrub_interval(text: &str) -> Result<u64, String> {
     seconds(text, 1..=31_536_000)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn default_engine_with_further_engines_compiled_in_is_own() {
-        for &own in EngineChoice::value_variants() {
-            assert_eq!(EngineChoice::default_among(&[own]), own);
-        }
-    }
 }

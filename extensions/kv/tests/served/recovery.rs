@@ -162,7 +162,7 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
 
 /// `quorate recover` of commit 8f89056 wrote the directory, from a Raft survivor with a snapshot
 /// and two later writes. No node has started on it.
-#[cfg(feature = "__raft")]
+#[cfg(feature = "raft")]
 #[test]
 fn deferred_replay_of_8f89056_applies_snapshot_and_entries() {
     let mut cluster = Cluster::unstarted(&[]);

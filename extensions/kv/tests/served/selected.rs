@@ -30,11 +30,11 @@ impl Properties {
 }
 
 const ENABLED: &[Properties] = &[
-    #[cfg(feature = "__raft")]
+    #[cfg(feature = "raft")]
     Properties::of::<quorate::Raft>(),
-    #[cfg(feature = "__multi-paxos")]
+    #[cfg(feature = "multi-paxos")]
     Properties::of::<quorate::MultiPaxos>(),
-    #[cfg(feature = "__paxos")]
+    #[cfg(feature = "paxos")]
     Properties::of::<quorate::Paxos>(),
 ];
 
