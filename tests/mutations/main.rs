@@ -64,6 +64,7 @@ fn catalogue_matches_code() {
     let mut in_code = BTreeSet::new();
     for directory in [
         "consensus-api",
+        "support/engine",
         "support/net",
         "raft",
         "paxos",

@@ -13,7 +13,7 @@ const TIME_MAX: Duration = Duration::from_secs(240);
 /// Returns the suites that run against a bug in `part`: the name of each layer, and its arguments
 /// for `cargo test`.
 pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static str])] {
-    const ON: &str = "--features=quorate-consensus-api/mutations";
+    const ON: &str = "--features=quorate-mutation/mutations";
     const ROOT_ON: &str = "--features=__mutations";
     const RAFT: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-raft", ON]);
     const PAXOS: (&str, &[&str]) = (
@@ -35,10 +35,8 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
             "replica::",
         ],
     );
-    const VOCABULARY: (&str, &[&str]) = (
-        "unit tests",
-        &["-p", "quorate-consensus-api", "--features=mutations"],
-    );
+    const VOCABULARY: (&str, &[&str]) = ("unit tests", &["-p", "quorate-consensus-api", ON]);
+    const ENGINE_PARTS: (&str, &[&str]) = ("unit tests", &["-p", "quorate-engine", ON]);
     const FILE: (&str, &[&str]) = ("storage tests", &["-p", "quorate-storage-file", ON]);
     const CONFORMANCE: (&str, &[&str]) = (
         "conformance",
@@ -95,7 +93,7 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
         "paxos" => &[PAXOS],
         "node" => &[NODE, REPLICA],
         "quorum" => &[VOCABULARY],
-        "reads" => &[VOCABULARY, RAFT],
+        "reads" => &[ENGINE_PARTS, RAFT],
         "file" => &[FILE, CONFORMANCE],
         other => panic!("no tests are named for {other}"),
     }

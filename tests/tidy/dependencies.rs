@@ -12,16 +12,23 @@ use crate::tree::{Source, files, packages, root};
 
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed
 /// dev-dependencies.
-const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
+const ALLOWED: &[(&str, &[&str], &[&str])] = &[
+    ("quorate-lock", &[], &[]),
+    ("quorate-mutation", &[], &[]),
+    ("quorate-text", &[], &[]),
+    ("quorate-serde-check", &[], &[]),
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
+    ("quorate-engine", &["quorate-consensus-api"], &[]),
+    ("quorate-options", &["quorate-consensus-api"], &[]),
+    ("quorate-retry", &["quorate-consensus-api"], &[]),
     (
         "quorate-raft",
-        &["quorate-consensus-api"],
+        &["quorate-consensus-api", "quorate-engine"],
         &["quorate-testkit"],
     ),
     (
         "quorate-paxos",
-        &["quorate-consensus-api"],
+        &["quorate-consensus-api", "quorate-engine"],
         &["quorate-testkit"],
     ),
     (
@@ -128,6 +135,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
         "quorate",
         &[
             "quorate-consensus-api",
+            "quorate-engine",
             "quorate-raft",
             "quorate-paxos",
             "quorate-registers",
@@ -147,6 +155,16 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
             "quorate-transactions",
         ],
     ),
+];
+
+/// The small crates of `support/` that any crate may use. Cargo rejects a cycle among them.
+const COMMON: [&str; 6] = [
+    "quorate-lock",
+    "quorate-mutation",
+    "quorate-options",
+    "quorate-retry",
+    "quorate-serde-check",
+    "quorate-text",
 ];
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
@@ -175,8 +193,9 @@ const LEAVES: [&str; 19] = [
 
 /// The pure crates, and the third-party crates for I/O and randomness that they must not use.
 /// `clippy.toml` has the corresponding items of the standard library.
-const PURE: [&str; 4] = [
+const PURE: [&str; 5] = [
     "quorate-consensus-api",
+    "quorate-engine",
     "quorate-raft",
     "quorate-paxos",
     "quorate-replica",
@@ -200,10 +219,11 @@ fn dependency_violation(
     let in_tests = kind == DependencyKind::Development;
     let forbidden = format!("{package} must not use {dependency}");
     if !ALLOWED.iter().any(|(name, ..)| *name == dependency) {
-        return (!in_tests && PURE.contains(&package) && IMPURE.contains(&dependency))
-            .then_some(forbidden);
+        let is_pure = PURE.contains(&package) || COMMON.contains(&package);
+        return (!in_tests && is_pure && IMPURE.contains(&dependency)).then_some(forbidden);
     }
-    if !(uses.contains(&dependency) || (in_tests && tests_use.contains(&dependency))) {
+    let is_allowed = uses.contains(&dependency) || COMMON.contains(&dependency);
+    if !(is_allowed || (in_tests && tests_use.contains(&dependency))) {
         return Some(forbidden);
     }
     // A published package needs versions for its dependencies. Dev-dependencies without a version
@@ -227,7 +247,7 @@ fn testkit_violation(source: &Source) -> Option<String> {
                 .into_iter()
                 .flat_map(TokenStream::into_iter)
                 .collect::<Vec<_>>(),
-            "testkit",
+            "quorate_testkit",
         )
     };
     (below && uses_testkit()).then(|| {
@@ -317,7 +337,7 @@ fn facade_exports_every_config() {
     assert_none(parts.flat_map(|source| facade_violations(source, &facade)));
 
     let options = Source::new(
-        "client/src/config.rs",
+        "node/client/src/config.rs",
         "options! {\n    pub struct ClientConfig {}\n}",
     );
     let violations_with =
@@ -460,8 +480,8 @@ fn forbidden_dependency_is_reported() {
         None
     );
 
-    let inside = Source::new("node/src/replica.rs", "use testkit::Cluster;");
+    let inside = Source::new("node/src/replica.rs", "use quorate_testkit::Cluster;");
     assert!(testkit_violation(&inside).is_some());
-    let beside = Source::new("node/tests/replica.rs", "use testkit::Cluster;");
+    let beside = Source::new("node/tests/replica.rs", "use quorate_testkit::Cluster;");
     assert!(testkit_violation(&beside).is_none());
 }

@@ -9,6 +9,7 @@ pub mod generated;
 mod hidden_items;
 mod import_cycles;
 mod incidents;
+mod layout;
 mod named_engines;
 mod options;
 mod pages;

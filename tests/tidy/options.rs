@@ -25,7 +25,7 @@ struct Row {
 
 /// Returns a row for each option that `source` declares.
 fn declared(source: &Source) -> Result<Vec<Row>, String> {
-    // A file that defines a macro of this name does not call the macro of `consensus-api`.
+    // A file that defines a macro of this name does not call the macro of `quorate-options`.
     if source.is_test() || source.text.contains("macro_rules! options ") {
         return Ok(Vec::new());
     }

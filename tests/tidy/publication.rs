@@ -186,10 +186,10 @@ fn no_package_needs_files_outside_its_directory() {
 
 #[test]
 fn inexact_requirement_and_missing_parts_are_reported() {
-    let mut package = published_named("quorate-raft");
+    let mut package = published_named("quorate-retry");
     package.version.major += 1;
     let expected = format!(
-        "quorate-raft: must require quorate-consensus-api as \"={}\"",
+        "quorate-retry: must require quorate-consensus-api as \"={}\"",
         package.version
     );
     assert_eq!(inexact_requirements(&package), [expected]);

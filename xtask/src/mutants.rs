@@ -15,10 +15,11 @@ use crate::project::{Project, require};
 const EQUIVALENT: &str = "xtask/equivalent-mutants";
 
 /// The mutated packages, each with the other packages whose tests must catch its mutants.
-const PACKAGES: [(&str, &[&str]); 3] = [
+const PACKAGES: [(&str, &[&str]); 4] = [
     ("quorate-raft", &[]),
     ("quorate-paxos", &[]),
     ("quorate-consensus-api", &["quorate-raft", "quorate-paxos"]),
+    ("quorate-engine", &["quorate-raft", "quorate-paxos"]),
 ];
 
 /// A mutant in the scope.

@@ -14,5 +14,4 @@ mod run;
 mod session;
 mod simple_log;
 mod strategies;
-mod timing;
 mod wire;

@@ -10,6 +10,10 @@
 //! | [`ReadQueue`] | read index and lease reads |
 //! | [`MembershipChange`], [`CatchUp`] | membership changes, in which new voters first catch up as learners |
 //! | [`LeadershipTransfer`], [`TransferRequest`] | leadership transfer |
+//!
+//! The parts are pure, as an engine is: the engine passes in the time, and the parts add to its
+//! effects. Raft and Multi-Paxos use all of them, so both engines behave alike where their protocols
+//! do not differ.
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(

@@ -6,6 +6,14 @@
 //!
 //! The locks of `parking_lot` have no poisoning, but public types that contain them would no longer
 //! be `UnwindSafe`.
+//!
+//! ```
+//! use std::sync::Mutex;
+//!
+//! let count = Mutex::new(0);
+//! *quorate_lock::lock(&count) += 1;
+//! assert_eq!(*quorate_lock::lock(&count), 1);
+//! ```
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(

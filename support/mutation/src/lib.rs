@@ -6,6 +6,19 @@
 //! constant `false` and the place compiles to nothing. With the feature, one bug at a time is
 //! enabled at run time: for a thread by `mutate`, or for the process by the environment variable
 //! `QUORATE_MUTATION`. `tests/mutations/catalogue.rs` lists all bugs.
+//!
+//! ```
+//! use quorate_mutation::mutated;
+//!
+//! fn majority(voters: usize) -> usize {
+//!     if mutated("example/half-is-a-majority") {
+//!         return voters / 2;
+//!     }
+//!     voters / 2 + 1
+//! }
+//!
+//! assert_eq!(majority(4), 3);
+//! ```
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(

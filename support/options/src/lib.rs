@@ -1,5 +1,18 @@
 //! The [`options!`] macro, which declares a configuration struct with the default
 //! and the valid range of each option.
+//!
+//! An option is declared once. Everything else is derived from that declaration:
+//!
+//! | derived | used by |
+//! |---|---|
+//! | the field, its setter and `Default` | the service's code |
+//! | `check`, which returns an [`OptionError`] | the start of the part that has the option |
+//! | a sentence about the range and the default | the API documentation and the manual |
+//! | `FIELDS`, a list of [`OptionField`] | programs that offer each option as a flag |
+//! | a configuration with values from the ranges | tests that draw random valid options |
+//!
+//! A range applies to each type that implements [`Amount`]: counts, sizes and durations. A rule that
+//! involves several options is a method, which the declaration names in its line `fits`.
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(

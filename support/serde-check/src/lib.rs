@@ -5,6 +5,20 @@
 //! | [`round_trip`] | rejects a value that would not decode to the value that was encoded |
 //! | [`PayloadSchema`] | tells whether two programs can decode each other's commands |
 //! | [`canonical`] | computes a digest that does not depend on hash order |
+//!
+//! The crate knows nothing of consensus. `quorate-consensus-api` uses it to encode commands and
+//! snapshots.
+//!
+//! ```
+//! use std::collections::HashSet;
+//!
+//! use quorate_serde_check::canonical::digest;
+//!
+//! let ascending: HashSet<u32> = (0..100).collect();
+//! let descending: HashSet<u32> = (0..100).rev().collect();
+//! assert_eq!(digest(&ascending)?, digest(&descending)?);
+//! # Ok::<(), quorate_serde_check::canonical::Unserializable>(())
+//! ```
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(

@@ -1,4 +1,18 @@
 //! Formats the variable parts of messages: foreign text, node IDs and the program's name.
+//!
+//! | function | purpose |
+//! |---|---|
+//! | [`printable`] | escapes text that a user or a peer has supplied |
+//! | [`program_name`] | returns the program that a remedy tells the operator to run |
+//! | [`are_node_ids_hexadecimal`] | returns the notation of node IDs |
+//!
+//! The program's name and the notation apply to the whole process, because `Display` has no context
+//! through which they could be passed. A program sets them before it starts a node.
+//!
+//! ```
+//! let name = "alice\nERROR forged line";
+//! assert_eq!(quorate_text::printable(name), r"alice\nERROR forged line");
+//! ```
 
 // This crate is pure: `clippy.toml` lists what it must not use.
 #![deny(

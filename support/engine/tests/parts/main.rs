@@ -1,4 +1,5 @@
 //! Tests of the parts through their public API.
 
 mod election_timers;
+mod timing;
 mod window;
