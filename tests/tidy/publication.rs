@@ -204,7 +204,7 @@ fn inexact_requirement_and_missing_parts_are_reported() {
     ];
     assert_eq!(
         missing_parts(&package),
-        expected.map(|part| format!("quorate-raft: lacks {part}"))
+        expected.map(|part| format!("quorate-retry: lacks {part}"))
     );
 }
 

@@ -14,4 +14,5 @@ mod run;
 mod session;
 mod simple_log;
 mod strategies;
+mod timing;
 mod wire;

@@ -146,3 +146,25 @@ fn followers_of_silent_host_campaign_in_first_half_of_own_slice() {
         }
     }
 }
+
+#[test]
+fn restarted_member_with_leases_delays_voting() {
+    let timing = Timing::default();
+    let now = Time(7_000_000_000);
+    let lease_end = now + timing.election_timeout_min;
+    for (has_leases, is_only_voter, votes_from) in [
+        (false, false, now),
+        (true, false, lease_end),
+        (false, true, now),
+        (true, true, lease_end),
+    ] {
+        let mut timers = ElectionTimers::new(timing, now, 1, NodeId(1));
+        timers.resume(has_leases, is_only_voter);
+        assert_eq!(timers.votes_from, votes_from);
+        assert_eq!(
+            timers.election == votes_from,
+            is_only_voter,
+            "others wait for a leader first"
+        );
+    }
+}

@@ -1,5 +1,4 @@
 //! Tests of the parts through their public API.
 
 mod election_timers;
-mod timing;
 mod window;

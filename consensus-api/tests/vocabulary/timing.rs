@@ -1,10 +1,8 @@
-//! Tests of `Timing` validation, of election timers after a restart, and of saturating arithmetic
-//! on times and indices.
+//! Tests of `Timing` validation, and of saturating arithmetic on times and indices.
 
 use std::time::Duration;
 
-use quorate_consensus_api::{Index, LogTime, NodeId, StartError, Time, Timing};
-use quorate_engine::ElectionTimers;
+use quorate_consensus_api::{Index, LogTime, StartError, Time, Timing};
 
 fn invalid_field(timing: Timing) -> Option<&'static str> {
     match timing.check() {
@@ -56,28 +54,6 @@ fn timing_check_names_invalid_field() {
         }),
         Some("election_timeout_min")
     );
-}
-
-#[test]
-fn restarted_member_with_leases_delays_voting() {
-    let timing = Timing::default();
-    let now = Time(7_000_000_000);
-    let lease_end = now + timing.election_timeout_min;
-    for (has_leases, is_only_voter, votes_from) in [
-        (false, false, now),
-        (true, false, lease_end),
-        (false, true, now),
-        (true, true, lease_end),
-    ] {
-        let mut timers = ElectionTimers::new(timing, now, 1, NodeId(1));
-        timers.resume(has_leases, is_only_voter);
-        assert_eq!(timers.votes_from, votes_from);
-        assert_eq!(
-            timers.election == votes_from,
-            is_only_voter,
-            "others wait for a leader first"
-        );
-    }
 }
 
 #[test]
