@@ -3,6 +3,7 @@
 //! `deny.toml` have the other rules.
 
 mod dependencies;
+mod footprint;
 #[path = "../support/generated.rs"]
 #[allow(dead_code, reason = "the package `tests` uses the rest")]
 pub mod generated;

@@ -15,12 +15,12 @@ use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
 use quorate::runtime::PlacementStatus;
 use quorate::{Error, NodeId, Status};
-use quorate_partitions::{Map, PartitionsAdmin};
 use quorate_program::{Explain, Explanation};
 use tokio::time::timeout;
 
 use crate::failure::with_connection_remedy;
 use crate::options::Options;
+use crate::partition_probe::serves_partitions;
 
 /// Timeout of the linearizable read. A node that exceeds it counts as not ready.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,18 +60,12 @@ impl ClusterState {
     ) -> Self {
         let mut cluster =
             Self::ask_nodes(endpoints, |endpoints| options.admin(endpoints, credentials)).await;
-        if options
-            .group
-            .is_none_or(|group| group == 0 || group >= Map::FIRST_GROUP.0)
-        {
+        if options.group.is_none_or(may_be_partitioned) {
             let asked = cluster.endpoints.iter().filter(|(_, state)| state.is_ok());
-            let asked: Vec<&String> = asked.map(|(endpoint, _)| endpoint).collect();
+            let asked: Vec<&str> = asked.map(|(endpoint, _)| endpoint.as_str()).collect();
             if !asked.is_empty() {
-                let admin = PartitionsAdmin::remote(&options.cluster, asked, credentials.clone());
-                cluster.is_partitioned = timeout(MEMBER_TIMEOUT, admin.is_partitioned())
-                    .await
-                    .ok()
-                    .and_then(Result::ok);
+                let probe = serves_partitions(&options.cluster, &asked, credentials);
+                cluster.is_partitioned = timeout(MEMBER_TIMEOUT, probe).await.ok().flatten();
             }
         }
         cluster
@@ -131,6 +125,18 @@ impl ClusterState {
             }
             cluster.found.extend(found);
         }
+    }
+
+    /// Fails if the cluster has partitions, and this program cannot examine them.
+    pub(crate) fn check_examinable(&self, options: &Options) -> Result<(), String> {
+        let knows_partitions = cfg!(feature = "standalone") && options.service.is_none();
+        if self.is_partitioned == Some(true) && !knows_partitions {
+            return Err(
+                "the endpoints serve partitions, which a service cannot examine; use the program `quorate`"
+                    .to_owned(),
+            );
+        }
+        Ok(())
     }
 
     /// Returns all nodes that responded.
@@ -202,6 +208,15 @@ impl ClusterState {
             .map(|(endpoint, error)| endpoint_error(endpoint, error))
             .collect()
     }
+}
+
+/// Returns whether `group` can be the map of partitions, or a partition.
+fn may_be_partitioned(group: u32) -> bool {
+    #[cfg(feature = "standalone")]
+    if group >= quorate_partitions::Map::FIRST_GROUP.0 {
+        return true;
+    }
+    group == 0
 }
 
 /// Formats the error of a request to `endpoint` that changes nothing, so that it names the

@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::change::Change;
 use crate::options::Options;
-use crate::{archive, bench, change_engine, partitions, recover, restore, upgrade, wait};
+use crate::{archive, bench, change_engine, recover, restore, upgrade, wait};
 
 /// The heading of the flags of [`Options`] in the help.
 pub(crate) const SHARED_HEADING: &str = "Shared options";
@@ -72,10 +72,12 @@ pub(crate) enum Command {
     /// Show the status again every second, until Ctrl-C
     Watch,
     /// List the groups of the hosts, with the leader of each
+    #[cfg(feature = "standalone")]
     Groups,
     /// Show the hosts and the partitions; with a subcommand, split, move, back up or recover
     /// partitions
-    Partitions(partitions::Settings),
+    #[cfg(feature = "standalone")]
+    Partitions(crate::partitions::Settings),
     /// List the members, according to the leader
     Members,
     #[command(flatten)]
@@ -144,6 +146,7 @@ mod tests {
         for (command, unused) in [
             ("recover dir", "--endpoint"),
             ("log verify dir", "--secret-file"),
+            #[cfg(feature = "standalone")]
             ("partitions", "--group"),
         ] {
             let parse = |rest: &str| {

@@ -12,6 +12,7 @@ use quorate::client::ClientCredentials;
 use quorate::host::GroupId;
 use quorate::internal::program_name;
 use quorate::machine::Index;
+#[cfg(feature = "standalone")]
 use quorate_partitions::internal::is_log_of_recovered_map;
 use serde_json::{Value, json};
 
@@ -241,6 +242,7 @@ pub(crate) async fn select_groups(
     credentials: &ClientCredentials,
     options: &Options,
 ) -> Result<SelectedGroups, String> {
+    cluster.check_examinable(options)?;
     let mut addresses = cluster.addresses();
     if options.group.is_some_and(|group| group != 0) {
         // The other groups of a host do not know the client addresses of their members.
@@ -278,10 +280,11 @@ async fn served_groups(
             listing_error = Some(format!("node {node} has not listed its groups: {error}"));
             Vec::new()
         });
-        for status in list
-            .iter()
-            .filter(|status| status.role.is_some() || !is_log_of_recovered_map(status.group))
-        {
+        for status in &list {
+            #[cfg(feature = "standalone")]
+            if status.role.is_none() && is_log_of_recovered_map(status.group) {
+                continue;
+            }
             groups
                 .entry(status.group)
                 .or_default()

@@ -11,6 +11,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches};
 use quorate::internal::ServiceSignature;
 
+use crate::bench::NO_PLOTS;
 use crate::change::Change;
 use crate::command_line::{Command, CommandLine, SHARED_HEADING, uses};
 use crate::exit_code;
@@ -29,7 +30,12 @@ pub fn service_commands() -> Vec<clap::Command> {
 /// Removes from `command` what a service lacks. Returns `None` if that is the whole command.
 fn adapt(command: clap::Command) -> Option<clap::Command> {
     Some(match command.get_name() {
+        // Cargo unifies features, so a service may be built together with the program `quorate`.
         "groups" | "partitions" => return None,
+        "bench" => command.mut_arg("plot", |plot| {
+            let refuse = |_: &str| Err::<PathBuf, _>(NO_PLOTS);
+            plot.hide(true).value_parser(refuse)
+        }),
         "compare" => command.about(
             "Compare the states of all replicas while the cluster serves, and exit with 3 if they differ",
         ),
@@ -161,6 +167,28 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+
+    #[test]
+    fn service_has_the_same_commands_with_any_features() {
+        let commands = service_commands();
+        let names: Vec<_> = commands.iter().map(clap::Command::get_name).collect();
+        assert_eq!(
+            names.join(" "),
+            "status wait watch members add promote remove address transfer compare upgrade \
+             snapshot backup archive restore recover change-engine bench log completions"
+        );
+    }
+
+    #[test]
+    fn bench_of_service_hides_and_refuses_plot() {
+        let root = clap::Command::new("counter").subcommands(service_commands());
+        let error_of = |line: &str| {
+            let matches = root.clone().try_get_matches_from(line.split(' '));
+            matches.unwrap_err().to_string()
+        };
+        assert!(!error_of("counter bench --help").contains("--plot"));
+        assert!(error_of("counter bench --plot a.svg").contains(NO_PLOTS));
+    }
 
     #[test]
     fn every_command_of_service_parses_as_in_quorate() {

@@ -5,13 +5,17 @@
 //! must depend on this crate with `default-features = false`, and enable an engine of `quorate`
 //! itself. The default features enable all engines, which changes the default engine of the build.
 //!
+//! The default feature `standalone` builds the program `quorate`, and what only that program has:
+//! `groups`, `partitions` and `bench --plot`. A service lacks these even if another crate enables the
+//! feature.
+//!
 //! # Layout
 //!
 //! | modules | purpose |
 //! |---|---|
 //! | `command_line`, `options`, `credentials`, `run` | parse the arguments, and run a command |
 //! | `in_service` | the commands as a part of the program of a service |
-//! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
+//! | `cluster_state`, `partition_probe`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
 //! | `upgrade` | show and finalize an upgrade |
 //! | `backup`, `target`, `paced` | write a backup |
@@ -34,6 +38,7 @@ mod console;
 mod credentials;
 mod exit_code;
 mod failure;
+#[cfg(feature = "standalone")]
 mod groups;
 mod in_service;
 #[doc(hidden)]
@@ -42,6 +47,8 @@ mod members;
 mod new_member;
 mod options;
 mod paced;
+mod partition_probe;
+#[cfg(feature = "standalone")]
 mod partitions;
 mod recover;
 mod restore;

@@ -15,8 +15,8 @@ use crate::console::print;
 use crate::failure::{Failure, explain};
 use crate::options::Options;
 use crate::{
-    archive, backup, bench, change, change_engine, compare, exit_code, groups, members, partitions,
-    recover, restore, status, upgrade, wait,
+    archive, backup, bench, change, change_engine, compare, exit_code, members, recover, restore,
+    status, upgrade, wait,
 };
 
 /// Refresh interval of `watch`.
@@ -95,7 +95,8 @@ async fn execute(
             file, check: true, ..
         } => backup::check(file, options).await?,
         Command::Archive(settings) => return archive::run(settings, options).await,
-        Command::Partitions(settings) => return partitions::run(settings, options).await,
+        #[cfg(feature = "standalone")]
+        Command::Partitions(settings) => return crate::partitions::run(settings, options).await,
         Command::ChangeEngine(settings) => change_engine::run(settings, options).await?,
         Command::Recover(settings) => recover::run(settings, options).await?,
         Command::Restore(settings) if settings.file.is_dir() => {
@@ -152,7 +153,8 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         Command::Upgrade(settings) => {
             upgrade::run(&endpoints, &credentials, settings, options).await?;
         }
-        Command::Groups => groups::show(&admin.groups().await, options)?,
+        #[cfg(feature = "standalone")]
+        Command::Groups => crate::groups::show(&admin.groups().await, options)?,
         Command::Members => {
             let members = admin.members().await.map_err(|error| explain(&error))?;
             members::show(&members, options)?;

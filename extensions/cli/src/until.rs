@@ -10,10 +10,9 @@ use quorate::admin::EngineKind;
 use quorate::host::GroupId;
 use quorate::machine::Index;
 use quorate::offline::{
-    self, Base, DatabaseCopy, History, HistoryError, HistoryInfo, Loss, NewMember, Survivor, Until,
+    self, Base, DatabaseCopy, History, HistoryError, HistoryInfo, Loss, NewMember, Until,
 };
 use quorate::storage::Entry;
-use quorate_partitions::internal::{holds_map, is_log_of_recovered_map};
 use quorate_program::Explanation;
 use quorate_storage_file::internal::locate_own_log;
 use serde_json::{Value, json};
@@ -141,8 +140,11 @@ pub(crate) fn loss_json(loss: &Loss) -> Value {
 }
 
 /// Refuses the directory of a host of partitions.
+#[cfg(feature = "standalone")]
 pub(crate) async fn check_no_partitions(directory: &Path) -> Result<(), Explanation> {
-    let mut first = Survivor::open_group(directory, GroupId::ZERO).await?;
+    use quorate_partitions::internal::{holds_map, is_log_of_recovered_map};
+
+    let mut first = offline::Survivor::open_group(directory, GroupId::ZERO).await?;
     let groups = first.log().storage().groups();
     if !groups.into_iter().any(is_log_of_recovered_map) && !holds_map(&mut first) {
         return Ok(());
@@ -154,6 +156,15 @@ pub(crate) async fn check_no_partitions(directory: &Path) -> Result<(), Explanat
     Err(Explanation::new(cause).with_remedy(
         "restore a backup of all partitions, or after a lost majority run `quorate partitions recover --lost HOSTS`",
     ))
+}
+
+/// Refuses the directory of every host, because this build cannot recognise partitions. A service
+/// refuses the flags that lead here.
+#[cfg(not(feature = "standalone"))]
+#[expect(clippy::unused_async, reason = "the signature of the full check")]
+pub(crate) async fn check_no_partitions(directory: &Path) -> Result<(), Explanation> {
+    let cause = format!("{} may belong to a host of partitions", directory.display());
+    Err(Explanation::new(cause).with_remedy("use the program `quorate`"))
 }
 
 /// A history that shows on a progress bar how far it has been read.

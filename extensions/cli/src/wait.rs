@@ -7,7 +7,6 @@ use quorate::NodeId;
 use quorate::client::ClientCredentials;
 use quorate::health::{Health, ProblemKind};
 use quorate::internal::program_name;
-use quorate_partitions::{PartitionsAdmin, Report};
 use quorate_program::Explanation;
 use quorate_status_page::Problem;
 use serde_json::json;
@@ -16,6 +15,8 @@ use tokio::time::sleep;
 use crate::cluster_state::ClusterState;
 use crate::console::print;
 use crate::options::{Options, node_id};
+#[cfg(feature = "standalone")]
+use crate::partitions::Readiness;
 use crate::text::printable;
 
 /// Interval between health checks.
@@ -42,19 +43,18 @@ pub(crate) async fn run(
 ) -> Result<(), Explanation> {
     let start = Instant::now();
     let mut shown = None;
-    let mut report = None;
-    let partitions = PartitionsAdmin::remote(
-        &options.cluster,
-        endpoints.iter().copied(),
-        credentials.clone(),
-    );
+    #[cfg(feature = "standalone")]
+    let mut partitions = Readiness::new(&options.cluster, endpoints, credentials);
     loop {
         let cluster = ClusterState::collect(endpoints, options, credentials).await;
-        let obstacle = match obstacle(&cluster, settings.id)? {
+        cluster.check_examinable(options)?;
+        let obstacle = obstacle(&cluster, settings.id)?;
+        #[cfg(feature = "standalone")]
+        let obstacle = match obstacle {
             None if cluster.is_partitioned == Some(true)
                 && options.group.is_none_or(|group| group == 0) =>
             {
-                partition_obstacle(&partitions, settings.id, &mut report).await
+                partitions.obstacle(settings.id).await
             }
             obstacle => obstacle,
         };
@@ -145,38 +145,6 @@ fn describe_problems(cluster: &ClusterState) -> Vec<String> {
             .map(|problem| problem.cause.clone())
             .collect()
     }
-}
-
-/// Returns the reason to keep waiting for the partitions. The problems of a health check may be
-/// some seconds old, so this asks all hosts. `earlier` keeps the previous report, whose commit
-/// indexes the replicas must have reached.
-async fn partition_obstacle(
-    partitions: &PartitionsAdmin,
-    host: Option<NodeId>,
-    earlier: &mut Option<Report>,
-) -> Option<String> {
-    let report = match partitions.report().await {
-        Ok(report) => report,
-        Err(error) => {
-            return Some(printable(&format!(
-                "the partitions cannot be checked: {error}"
-            )));
-        }
-    };
-    let baseline = earlier.as_ref().unwrap_or(&report);
-    let obstacle = match host {
-        Some(host) => report.depending_on(host, baseline).first().map(|group| {
-            format!("without host {host}, group {group} would have no majority of voters that have caught up")
-        }),
-        None => report.problems().first().map(|problem| printable(&problem.cause)).or_else(|| {
-            report
-                .lagging(baseline)
-                .first()
-                .map(|group| format!("a voter of group {group} has not caught up"))
-        }),
-    };
-    *earlier = Some(report);
-    obstacle
 }
 
 fn has_problem(health: &Health, kind: ProblemKind, node: Option<NodeId>) -> bool {

@@ -7,6 +7,7 @@ mod backup;
 mod change;
 mod cluster;
 mod key;
+mod readiness;
 mod recover;
 mod settings;
 mod show;
@@ -17,6 +18,7 @@ use quorate_partitions::Error;
 use quorate_program::{Explain, Explanation};
 
 use self::cluster::Cluster;
+pub(crate) use self::readiness::Readiness;
 pub(crate) use self::settings::Settings;
 use self::settings::{Action, Filter};
 use crate::failure::Failure;

@@ -2,6 +2,7 @@
 
 mod listing;
 mod machines;
+mod partitions;
 mod recovery;
 mod requests;
 

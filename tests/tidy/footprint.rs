@@ -1,0 +1,68 @@
+//! A program compiles only the crates that it uses.
+
+use std::process::Command;
+
+use crate::assert_none;
+use crate::tree::root;
+
+const PARTITIONS: &str = "quorate-partitions";
+const TRANSACTIONS: &str = "quorate-transactions";
+const LOAD: &str = "quorate-load";
+const PLOTS: &str = "plotters";
+const CLI: &str = "quorate-cli";
+
+/// A service needs the load generator for its command `bench`.
+const UNUSED_BY_SERVICE: &[&str] = &[PARTITIONS, TRANSACTIONS, PLOTS];
+const UNUSED_BY_SERVER: &[&str] = &[PARTITIONS, TRANSACTIONS, PLOTS, LOAD, CLI];
+
+/// For each package, the crates that it must not compile with its default features.
+const UNUSED: [(&str, &[&str]); 11] = [
+    ("quorate", UNUSED_BY_SERVER),
+    ("quorate-service", UNUSED_BY_SERVICE),
+    ("http-service", UNUSED_BY_SERVICE),
+    ("reminders", UNUSED_BY_SERVICE),
+    ("replicated-sqlite", UNUSED_BY_SERVICE),
+    ("quorate-kv", UNUSED_BY_SERVER),
+    ("quorate-etcd", UNUSED_BY_SERVER),
+    ("disk-state", UNUSED_BY_SERVER),
+    ("own-port", UNUSED_BY_SERVER),
+    ("disk-partitions", &[TRANSACTIONS, PLOTS, LOAD, CLI]),
+    ("bank", &[PLOTS, LOAD, CLI]),
+];
+
+/// Returns a violation for each crate of `unused` that a build of `package` alone compiles.
+/// `cargo metadata` cannot tell, because it unifies the features of the whole workspace.
+fn violations(package: &str, unused: &[&str]) -> Vec<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--locked", "--edges=no-dev", "--prefix=none"])
+        .args(["--package", package])
+        .current_dir(root())
+        .output()
+        .expect("cargo runs");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{error}");
+    let tree = String::from_utf8_lossy(&output.stdout);
+    let is_compiled = |name: &str| {
+        tree.lines()
+            .any(|line| line.split(' ').next() == Some(name))
+    };
+    let compiled = unused.iter().filter(|name| is_compiled(name));
+    compiled
+        .map(|name| format!("{package} compiles {name}; see `cargo tree -p {package} -i {name}`"))
+        .collect()
+}
+
+#[test]
+fn programs_compile_no_unused_crate() {
+    assert_none(
+        UNUSED
+            .iter()
+            .flat_map(|(package, unused)| violations(package, unused)),
+    );
+}
+
+#[test]
+fn compiled_crate_is_reported() {
+    let used = [PARTITIONS, TRANSACTIONS, LOAD, PLOTS, CLI];
+    assert_eq!(violations(CLI, &used).len(), used.len());
+}
