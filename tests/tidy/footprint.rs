@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::assert_none;
-use crate::tree::root;
+use crate::tree::{page, root};
 
 const PARTITIONS: &str = "quorate-partitions";
 const TRANSACTIONS: &str = "quorate-transactions";
@@ -30,9 +30,9 @@ const UNUSED: [(&str, &[&str]); 11] = [
     ("bank", &[PLOTS, LOAD, CLI]),
 ];
 
-/// Returns a violation for each crate of `unused` that a build of `package` alone compiles.
-/// `cargo metadata` cannot tell, because it unifies the features of the whole workspace.
-fn violations(package: &str, unused: &[&str]) -> Vec<String> {
+/// Returns the crates that a build of `package` alone compiles. `cargo metadata` cannot tell,
+/// because it unifies the features of the whole workspace.
+fn compiled_by(package: &str) -> Vec<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--locked", "--edges=no-dev", "--prefix=none"])
         .args(["--package", package])
@@ -42,12 +42,16 @@ fn violations(package: &str, unused: &[&str]) -> Vec<String> {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{error}");
     let tree = String::from_utf8_lossy(&output.stdout);
-    let is_compiled = |name: &str| {
-        tree.lines()
-            .any(|line| line.split(' ').next() == Some(name))
-    };
-    let compiled = unused.iter().filter(|name| is_compiled(name));
-    compiled
+    let names = tree.lines().filter_map(|line| line.split(' ').next());
+    names.map(str::to_owned).collect()
+}
+
+/// Returns a violation for each crate of `unused` that `package` compiles.
+fn violations(package: &str, unused: &[&str]) -> Vec<String> {
+    let compiled = compiled_by(package);
+    unused
+        .iter()
+        .filter(|name| compiled.iter().any(|it| it == *name))
         .map(|name| format!("{package} compiles {name}; see `cargo tree -p {package} -i {name}`"))
         .collect()
 }
@@ -65,4 +69,26 @@ fn programs_compile_no_unused_crate() {
 fn compiled_crate_is_reported() {
     let used = [PARTITIONS, TRANSACTIONS, LOAD, PLOTS, CLI];
     assert_eq!(violations(CLI, &used).len(), used.len());
+}
+
+/// Returns the crates with an optimisation level in `config` that the program `quorate` does not
+/// compile. Cargo ignores them without a warning.
+fn stale_levels(config: &str) -> Vec<String> {
+    let compiled = compiled_by(CLI);
+    let levels = config
+        .lines()
+        .filter_map(|line| line.split_once(".opt-level"));
+    let names = levels.map(|(name, _)| name.to_owned());
+    names.filter(|name| !compiled.contains(name)).collect()
+}
+
+#[test]
+fn install_profile_names_only_compiled_crates() {
+    let config = page("extensions/cli/.cargo/config.toml");
+    assert!(config.contains(".opt-level"));
+    assert_none(stale_levels(&config));
+    assert_eq!(
+        stale_levels("axum.opt-level = 0\ntokio.opt-level = 1"),
+        ["axum"]
+    );
 }
