@@ -117,7 +117,7 @@ pub(crate) async fn execute(
             } else {
                 admin.remove(*id).await
             };
-            removed.map_err(Failure::of_change)?;
+            removed.map_err(|error| removal_failure(error, *id, options))?;
             // The node's host may run other groups, so it must not be shut down.
             let advice = if options.group.is_some() {
                 "Remove its replica from its host."
@@ -205,8 +205,20 @@ async fn unhealthy_nodes(admin: &AdminClient) -> Result<Vec<NodeId>, Explanation
     Ok(members.filter(|node| !healthy.contains(node)).collect())
 }
 
-/// Returns a warning to confirm if the removal is forced, or if afterwards another failure would
-/// make the cluster unavailable.
+/// Converts the error of a removal. The library cannot name the flag that overrides its refusal.
+fn removal_failure(error: Error, id: NodeId, options: &Options) -> Failure {
+    if !matches!(error, Error::WouldLoseQuorum { .. }) {
+        return Failure::of_change(error);
+    }
+    let remedy = format!(
+        "run `{} remove {id} --force` only if you know that the missing voters will return",
+        options.program()
+    );
+    explain(&error).with_further_remedy(remedy).into()
+}
+
+/// Returns a warning to confirm if the removal is forced, or if the removal or one further failure
+/// would make the cluster unavailable.
 fn removal_warning(
     members: &Membership,
     id: NodeId,
@@ -232,6 +244,12 @@ fn removal_warning(
         ));
     }
     let majority = count / 2 + 1;
+    if reachable < majority {
+        return Some(format!(
+            "{reachable} of the {count} remaining voters are healthy: the removal itself may stop the cluster. Unless \
+             {majority} of them respond, the cluster refuses it without --force."
+        ));
+    }
     let learners = if members.members().any(|member| !members.is_voter(member)) {
         " That risk ends once a learner is promoted. A cluster with discovery promotes a standby automatically."
     } else {
@@ -281,7 +299,34 @@ async fn with_catch_up_progress(
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
+    use crate::command_line::CommandLine;
+
+    #[test]
+    fn removal_leaving_no_healthy_majority_warns_of_itself() {
+        let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
+        let warning = |id| removal_warning(&members, NodeId(id), false, &[NodeId(3)]).unwrap();
+        assert!(warning(3).contains("the next failure"));
+        let stops = warning(2);
+        assert!(stops.contains("the removal itself") && stops.contains("--force"));
+        assert!(!stops.contains("the next failure"), "{stops}");
+    }
+
+    #[test]
+    fn removal_refused_for_quorum_names_force() {
+        let words = ["quorate", "--group", "7", "remove", "2"];
+        let options = CommandLine::try_parse_from(words).unwrap().options;
+        let failure = |error| removal_failure(error, NodeId(2), &options);
+        let problem = "node 3 does not answer".to_owned();
+        let refused = failure(Error::WouldLoseQuorum { problem });
+        let text = refused.explanation.to_string();
+        assert!(text.contains("--group 7 remove 2 --force`"), "{text}");
+        assert!(!refused.may_have_happened);
+        let other = failure(Error::StorageFull).explanation.to_string();
+        assert!(!other.contains("--force"), "{other}");
+    }
 
     #[test]
     fn removal_leaving_no_fault_tolerance_needs_confirmation() {
