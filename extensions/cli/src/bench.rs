@@ -1,7 +1,5 @@
 //! `quorate bench`: measures latency against the rate of writes and reads that do not touch the
 //! service's state.
-//!
-//! A *step* sends one kind of request at a fixed rate. A *ladder* is the sequence of these rates.
 
 use std::io;
 use std::path::PathBuf;

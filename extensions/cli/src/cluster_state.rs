@@ -1,9 +1,5 @@
 //! [`ClusterState`]: asks the endpoints for their health checks, and finds the members that the
 //! endpoints do not reach.
-//!
-//! An *endpoint* is a client address that the operator has named. The *observer* is the node on
-//! whose view the combined health is based. The *map* is the replicated record of each partition's
-//! keys and hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -40,7 +36,7 @@ pub(crate) struct NodeState {
 
 /// The state of a cluster, from all nodes that responded.
 pub(crate) struct ClusterState {
-    /// The response of each endpoint that the operator has named.
+    /// The response of each endpoint, which is a client address that the operator has named.
     pub(crate) endpoints: Vec<(String, Result<NodeState, Error>)>,
     /// The responses of the members that no endpoint reaches.
     pub(crate) found: Vec<NodeState>,

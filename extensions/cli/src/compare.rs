@@ -1,8 +1,5 @@
 //! The command `compare`: compares the replicas of each group at one log position, and names those
 //! that differ.
-//!
-//! A *group* is one of several logs in a process, which is called a *host*. A *digest* is a hash of
-//! a replica's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +33,7 @@ const REMEDY_FOR_PARTITIONS: &str = "Then move the partition off each host that 
 struct Comparison {
     /// The compared position. `None` if no replica has a digest.
     index: Option<Index>,
-    /// The members with each digest.
+    /// The members with each digest, which is a hash of the replica's state.
     by_digest: BTreeMap<u128, Vec<NodeId>>,
     /// The members without a digest, each with the cause.
     missing: BTreeMap<NodeId, String>,

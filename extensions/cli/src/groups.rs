@@ -1,6 +1,4 @@
 //! The command `groups`: lists the groups that some hosts report.
-//!
-//! A *group* is one of several logs in a process, which is called a *host*.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! The commands as subcommands of the program of a service, which runs a single group.
-//!
-//! Each subcommand has the shared flags itself, because the service's other subcommands use the same
-//! names with other meanings.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,7 +15,8 @@ use crate::exit_code;
 use crate::options::{Options, ServiceKind};
 use crate::run::run_within;
 
-/// Returns the definitions of the commands that apply to a single group.
+/// Returns the definitions of the commands that apply to a single group. Each has the shared flags
+/// itself, because the service's other subcommands use the same names with other meanings.
 pub fn service_commands() -> Vec<clap::Command> {
     let quorate = CommandLine::command();
     let adapted = quorate.get_subcommands().cloned().filter_map(adapt);

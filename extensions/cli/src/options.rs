@@ -1,6 +1,4 @@
 //! [`Options`]: the options that all commands share.
-//!
-//! A *group* is one of several logs in a process, which is called a *host*.
 
 use std::path::{Path, PathBuf};
 

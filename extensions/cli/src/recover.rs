@@ -1,7 +1,5 @@
 //! The command `recover`: bootstraps a new cluster from the data directory of a surviving member,
 //! without the service.
-//!
-//! A *store ID* is a random number that identifies a node's log, and so its disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,4 @@
 //! The commands `status` and `watch`: print the health of a cluster.
-//!
-//! The *observer* is the node on whose view the combined health is based.
 
 use std::iter;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! The parts of `--until` and `--replace-in-host` that `recover` and `restore` share.
-//!
-//! A *history* is a past state of a cluster, with the entries that followed it. A *host* is a
-//! process that runs replicas of many *groups*.
 
 use std::path::Path;
 

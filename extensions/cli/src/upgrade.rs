@@ -1,7 +1,4 @@
 //! The command `upgrade`: shows the progress of an upgrade, and finalizes it.
-//!
-//! A *group* is one of several logs in a process, which is called a *host*. The *agreed version* is
-//! the version of the state machine that all members of a group support, as its log records it.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,4 @@
 //! [`Ladder`]: chooses the rates of a [`Series`] of open-loop runs.
-//!
-//! A *step* is one run at a fixed rate.
 
 use std::iter::successors;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! [`plot`]: draws latency against rate as SVG, and [`bar_chart`] draws medians and ranges.
-//!
-//! A *step* is one run at a fixed rate. A *series* holds the steps of one system or one kind of
-//! request.
 
 use std::io;
 use std::ops::Range;

@@ -1,7 +1,4 @@
 //! [`Report`]: series as a table that is aligned as text, and valid as Markdown.
-//!
-//! A *step* is one run at a fixed rate. A *series* holds the steps of one system or one kind of
-//! request.
 
 use std::fmt;
 use std::time::Duration;

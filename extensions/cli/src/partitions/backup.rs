@@ -1,6 +1,4 @@
 //! The subcommands `backup` and `restore` of `partitions`.
-//!
-//! A *table* is a transactional key-value store on the partitions.
 
 use std::io::Write;
 use std::path::Path;

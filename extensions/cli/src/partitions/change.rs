@@ -1,8 +1,4 @@
 //! The subcommands of `partitions` that split ranges, move replicas, and add and remove hosts.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. It is *settled* when no
-//! split or move is in progress. A *plan* lists the moves that empty the draining hosts and balance
-//! the others.
 
 use std::time::{Duration, Instant};
 
@@ -122,8 +118,8 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
     })
 }
 
-/// Waits until the map is settled. Prints the reason for waiting to standard error whenever the
-/// reason changes.
+/// Waits until no split or move is in progress. Prints the reason for waiting to standard error
+/// whenever the reason changes.
 pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(), Failure> {
     let start = Instant::now();
     let mut shown = String::new();

@@ -1,6 +1,4 @@
 //! [`Cluster`]: the clients with which the subcommands of `partitions` reach the hosts.
-//!
-//! A *table* is a transactional key-value store on the partitions.
 
 use quorate::client::ClientCredentials;
 use quorate_partitions::{PartitionsAdmin, RemotePartitions};

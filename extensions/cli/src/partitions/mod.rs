@@ -1,7 +1,4 @@
 //! The command `partitions`: shows and changes the partitions of a cluster.
-//!
-//! A *partition* is a consensus group that serves a key range or a hash slot. A *host* is a process
-//! that runs replicas of many partitions.
 
 mod backup;
 mod change;

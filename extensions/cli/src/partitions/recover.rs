@@ -1,9 +1,5 @@
 //! The subcommands `locks` and `recover` of `partitions`. Each change first prints what may be
 //! lost, and needs confirmation.
-//!
-//! A *table* is a transactional key-value store on the partitions. A transaction's *primary* is the
-//! partition whose log decides whether the transaction commits. The *map* is the replicated record
-//! of each partition's keys and hosts.
 
 use quorate::NodeId;
 use quorate::host::GroupId;

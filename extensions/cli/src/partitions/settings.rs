@@ -1,7 +1,4 @@
 //! [`Settings`]: the command line of `partitions`.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *table* is a
-//! transactional key-value store on the partitions.
 
 use std::path::PathBuf;
 use std::time::Duration;

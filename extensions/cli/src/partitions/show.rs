@@ -1,7 +1,4 @@
 //! The command `partitions` without a subcommand: prints the hosts and the partitions.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. The *planner* balances
-//! leaders and replicas, and splits ranges.
 
 use std::cmp::Reverse;
 use std::process::ExitCode;

@@ -1,6 +1,4 @@
-//! [`Waiting`]: the listeners of a machine that waits for discovery.
-//!
-//! *Discovery* finds the other machines by gossip, and assigns this machine its node ID.
+//! [`Waiting`]: the listeners of a machine that waits until discovery has assigned its node ID.
 
 use std::sync::{Arc, OnceLock};
 
