@@ -133,7 +133,16 @@ pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
 /// Runs clippy on the library with each feature alone, and on each program alone.
 pub(crate) fn features(project: &Project) -> Result<()> {
     with_each_feature(project, &["-p", "quorate"])?;
-    each_alone(project, ["quorate-kv", "quorate-etcd", "quorate-cli"], &[])
+    each_alone(
+        project,
+        [
+            "quorate-kv",
+            "quorate-etcd",
+            "quorate-cli",
+            "quorate-service",
+        ],
+        &[],
+    )
 }
 
 /// Runs clippy on each package alone. In a build of the whole workspace, a package can use a

@@ -431,6 +431,7 @@ pub(crate) struct WithProgress<T> {
     bar: ProgressBar,
 }
 
+#[cfg(feature = "standalone")]
 impl<T> WithProgress<T> {
     /// Counts the bytes of a stream whose length is unknown.
     pub(crate) fn counting(inner: T) -> Self {
