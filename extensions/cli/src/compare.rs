@@ -1,8 +1,5 @@
 //! The command `compare`: compares the replicas of each group at one log position, and names those
 //! that differ.
-//!
-//! A *group* is one of several logs in a process, which is called a *host*. A *digest* is a hash of
-//! a replica's state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +9,7 @@ use quorate::client::ClientCredentials;
 use quorate::host::GroupId;
 use quorate::internal::program_name;
 use quorate::machine::Index;
+#[cfg(feature = "standalone")]
 use quorate_partitions::internal::is_log_of_recovered_map;
 use serde_json::{Value, json};
 
@@ -35,7 +33,7 @@ const REMEDY_FOR_PARTITIONS: &str = "Then move the partition off each host that 
 struct Comparison {
     /// The compared position. `None` if no replica has a digest.
     index: Option<Index>,
-    /// The members with each digest.
+    /// The members with each digest, which is a hash of the replica's state.
     by_digest: BTreeMap<u128, Vec<NodeId>>,
     /// The members without a digest, each with the cause.
     missing: BTreeMap<NodeId, String>,
@@ -241,6 +239,7 @@ pub(crate) async fn select_groups(
     credentials: &ClientCredentials,
     options: &Options,
 ) -> Result<SelectedGroups, String> {
+    cluster.check_examinable(options)?;
     let mut addresses = cluster.addresses();
     if options.group.is_some_and(|group| group != 0) {
         // The other groups of a host do not know the client addresses of their members.
@@ -278,10 +277,11 @@ async fn served_groups(
             listing_error = Some(format!("node {node} has not listed its groups: {error}"));
             Vec::new()
         });
-        for status in list
-            .iter()
-            .filter(|status| status.role.is_some() || !is_log_of_recovered_map(status.group))
-        {
+        for status in &list {
+            #[cfg(feature = "standalone")]
+            if status.role.is_none() && is_log_of_recovered_map(status.group) {
+                continue;
+            }
             groups
                 .entry(status.group)
                 .or_default()

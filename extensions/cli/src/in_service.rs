@@ -1,7 +1,4 @@
 //! The commands as subcommands of the program of a service, which runs a single group.
-//!
-//! Each subcommand has the shared flags itself, because the service's other subcommands use the same
-//! names with other meanings.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,13 +8,15 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches};
 use quorate::internal::ServiceSignature;
 
+use crate::bench::NO_PLOTS;
 use crate::change::Change;
 use crate::command_line::{Command, CommandLine, SHARED_HEADING, uses};
 use crate::exit_code;
 use crate::options::{Options, ServiceKind};
 use crate::run::run_within;
 
-/// Returns the definitions of the commands that apply to a single group.
+/// Returns the definitions of the commands that apply to a single group. Each has the shared flags
+/// itself, because the service's other subcommands use the same names with other meanings.
 pub fn service_commands() -> Vec<clap::Command> {
     let quorate = CommandLine::command();
     let adapted = quorate.get_subcommands().cloned().filter_map(adapt);
@@ -29,7 +28,12 @@ pub fn service_commands() -> Vec<clap::Command> {
 /// Removes from `command` what a service lacks. Returns `None` if that is the whole command.
 fn adapt(command: clap::Command) -> Option<clap::Command> {
     Some(match command.get_name() {
+        // Cargo unifies features, so a service may be built together with the program `quorate`.
         "groups" | "partitions" => return None,
+        "bench" => command.mut_arg("plot", |plot| {
+            let refuse = |_: &str| Err::<PathBuf, _>(NO_PLOTS);
+            plot.hide(true).value_parser(refuse)
+        }),
         "compare" => command.about(
             "Compare the states of all replicas while the cluster serves, and exit with 3 if they differ",
         ),
@@ -161,6 +165,28 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+
+    #[test]
+    fn service_has_the_same_commands_with_any_features() {
+        let commands = service_commands();
+        let names: Vec<_> = commands.iter().map(clap::Command::get_name).collect();
+        assert_eq!(
+            names.join(" "),
+            "status wait watch members add promote remove address transfer compare upgrade \
+             snapshot backup archive restore recover change-engine bench log completions"
+        );
+    }
+
+    #[test]
+    fn bench_of_service_hides_and_refuses_plot() {
+        let root = clap::Command::new("counter").subcommands(service_commands());
+        let error_of = |line: &str| {
+            let matches = root.clone().try_get_matches_from(line.split(' '));
+            matches.unwrap_err().to_string()
+        };
+        assert!(!error_of("counter bench --help").contains("--plot"));
+        assert!(error_of("counter bench --plot a.svg").contains(NO_PLOTS));
+    }
 
     #[test]
     fn every_command_of_service_parses_as_in_quorate() {

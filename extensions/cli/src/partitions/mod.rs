@@ -1,12 +1,10 @@
 //! The command `partitions`: shows and changes the partitions of a cluster.
-//!
-//! A *partition* is a consensus group that serves a key range or a hash slot. A *host* is a process
-//! that runs replicas of many partitions.
 
 mod backup;
 mod change;
 mod cluster;
 mod key;
+mod readiness;
 mod recover;
 mod settings;
 mod show;
@@ -17,6 +15,7 @@ use quorate_partitions::Error;
 use quorate_program::{Explain, Explanation};
 
 use self::cluster::Cluster;
+pub(crate) use self::readiness::Readiness;
 pub(crate) use self::settings::Settings;
 use self::settings::{Action, Filter};
 use crate::failure::Failure;
