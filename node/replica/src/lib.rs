@@ -25,16 +25,25 @@
 //! in any release. Only the types that `quorate` re-exports are stable.
 
 mod applier;
+mod apply;
 mod cluster_version;
 mod config;
+mod context;
 mod control_entry;
 #[cfg(test)]
 mod fixtures;
 mod format;
+mod frame_limit;
 mod health;
+mod health_checks;
 #[doc(hidden)]
 pub mod internal;
+mod large_frames;
+mod leadership;
+mod log;
 mod log_field;
+mod log_time;
+mod members;
 mod message;
 mod origin;
 mod panics;
@@ -42,20 +51,25 @@ mod placement_status;
 mod read_level;
 mod replica;
 mod reply;
+mod requests;
+mod rollback;
+mod scheduled;
 mod status;
+mod transfer;
 
 // The items that `quorate-node` exports.
 pub use applier::{Applier, PointInTime};
 pub use cluster_version::{ClusterVersion, Upgrade};
 pub use config::{ApplyOn, LeaderPlacement, NodeConfig, SnapshotSource};
+pub use context::outputs::{
+    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
+    Tickets,
+};
 pub use health::{Contact, Health, HealthGauge, Link, MemberHealth, MemberReport, Problem};
 pub use message::admin_request::AdminRequest;
 pub use message::description::describe;
 pub use placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 pub use read_level::ReadLevel;
-pub use replica::{
-    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
-    Replica, ReplicaSetup, Tickets,
-};
+pub use replica::{Replica, ReplicaSetup};
 pub use reply::{Reply, SessionAnswer};
 pub use status::{Removal, Status, StoreRefusal};

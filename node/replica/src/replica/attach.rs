@@ -6,9 +6,9 @@
 use quorate_consensus_api::{Engine, Failure, Index, StartError, StateMachine};
 
 use crate::applier::{AnyApplier, Applier};
+use crate::members::joining::initial_state_error;
 use crate::origin::initial_state::InitialState;
 use crate::replica::Replica;
-use crate::replica::members::joining::initial_state_error;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Connects this replica with the applier of its node. Call it before any other method, after

@@ -9,13 +9,14 @@ use quorate_consensus_api::{
 };
 use quorate_mutation::mutated;
 
+use crate::context::outputs::Action;
+use crate::context::outputs::ApplyWork;
+use crate::log::entry_blocks::{Block, OnDiskOnly};
+use crate::members::admin_requests::AdminRequests;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
-use crate::replica::log::entry_blocks::{Block, OnDiskOnly};
-use crate::replica::members::admin_requests::AdminRequests;
-use crate::replica::outputs::Action;
-use crate::replica::requests::forwarding;
-use crate::replica::{ApplyWork, Replica};
+use crate::replica::Replica;
+use crate::requests::forwarding;
 
 /// A message that the engine sends to itself in order to read its own log.
 #[derive(Debug)]

@@ -10,33 +10,13 @@
 //! has no work and no timer.
 
 mod accessors;
-pub(crate) mod apply;
 mod attach;
-mod commit_watch;
-pub(crate) mod context;
 mod effects;
-mod frame_limit;
-mod health_checks;
-mod large_frames;
-pub(crate) mod log;
-mod log_time;
-pub(crate) mod members;
-pub(crate) mod outputs;
-mod placement;
 mod proposing;
 pub(crate) mod quiescence;
 mod recovery;
-pub(crate) mod requests;
-pub(crate) mod retry_timer;
-mod rollback;
-mod scheduled;
-pub(crate) mod snapshot_transfer;
-pub(crate) mod stored_origin;
-mod succession;
 mod timers;
 mod transport_events;
-mod unsupported_peers;
-pub(crate) mod warnings;
 
 use bytes::Bytes;
 use quorate_consensus_api::{
@@ -45,36 +25,32 @@ use quorate_consensus_api::{
 };
 use quorate_mutation::mutated;
 
-pub use outputs::{
-    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
-    Tickets,
-};
 pub use recovery::ReplicaSetup;
 
+use crate::apply::Apply;
+use crate::context::Activity;
+use crate::context::outputs::{OutgoingFrame, Outputs};
+use crate::context::{Context, move_all};
 use crate::format::request_header::RequestHeader;
+use crate::frame_limit::FrameLimit;
+use crate::health_checks::HealthChecks;
+use crate::health_checks::commit_watch::CommitWatch;
+use crate::large_frames::PendingProbe;
+use crate::large_frames::transit::EntriesInTransit;
+use crate::leadership::placement::PlacementState;
+use crate::leadership::succession::{RESTORING, Succession};
+use crate::log::LogState;
+use crate::log_time::LogClock;
+use crate::members::steady::WatchedMembers;
+use crate::members::unsupported_peers::UnsupportedPeers;
 use crate::message::digest;
 use crate::read_level::ReadLevel;
-use crate::replica::apply::Apply;
-use crate::replica::commit_watch::CommitWatch;
-use crate::replica::context::{Context, move_all};
-use crate::replica::frame_limit::FrameLimit;
-use crate::replica::health_checks::HealthChecks;
-use crate::replica::large_frames::PendingProbe;
-use crate::replica::large_frames::transit::EntriesInTransit;
-use crate::replica::log::LogState;
-use crate::replica::log_time::LogClock;
-use crate::replica::members::steady::WatchedMembers;
-use crate::replica::placement::PlacementState;
-use crate::replica::quiescence::Activity;
-use crate::replica::requests::Requests;
-use crate::replica::requests::proposals::InternalProposal;
-pub use crate::replica::requests::proposals::NODE_STOPPED;
-use crate::replica::requests::queue::QueuedCommand;
-use crate::replica::rollback::RollbackGuard;
-use crate::replica::scheduled::Scheduled;
-use crate::replica::snapshot_transfer::SnapshotTransfers;
-use crate::replica::succession::{RESTORING, Succession};
-use crate::replica::unsupported_peers::UnsupportedPeers;
+use crate::requests::Requests;
+use crate::requests::proposals::InternalProposal;
+use crate::requests::queue::QueuedCommand;
+use crate::rollback::RollbackGuard;
+use crate::scheduled::Scheduled;
+use crate::transfer::SnapshotTransfers;
 
 /// Buffers that are reused between steps.
 #[derive(Debug)]

@@ -8,12 +8,12 @@ use quorate_consensus_api::{
     Engine, Entry, Error, Event, Generation, LogTime, NodeId, ReadId, SendError, Time,
 };
 
+use crate::log_time::with_log_time;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
 use crate::replica::Replica;
-use crate::replica::log_time::with_log_time;
-use crate::replica::requests::forwarding::{is_valid_proposal, refuse};
-use crate::replica::requests::stage::{Stage, StageObserver};
+use crate::requests::forwarding::{is_valid_proposal, refuse};
+use crate::requests::stage::{Stage, StageObserver};
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a

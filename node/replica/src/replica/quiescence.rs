@@ -9,21 +9,10 @@
 use bytes::Bytes;
 use quorate_consensus_api::{Effects, Engine, Frame, NodeId, Time};
 
+use crate::context::Activity;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;
 use crate::replica::{Buffers, Replica};
-
-/// The background work that a replica does without a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Activity {
-    /// The replica does all background work.
-    Awake,
-    /// The replica has just restarted, and its group may be quiescent. It does not query members
-    /// for clocks, versions or addresses yet.
-    Passive,
-    /// The replica does no background work, and its engine gets no ticks.
-    Quiescent,
-}
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the level of background work.

@@ -11,27 +11,27 @@ use quorate_consensus_api::{
     Recovered, Setup, SnapshotMark, StartError, Time,
 };
 
+use crate::apply::Apply;
 use crate::config::NodeConfig;
+use crate::context::Context;
+use crate::context::outputs::Outputs;
+use crate::context::stored_origin::{StoredOrigin, is_rolled_back};
+use crate::frame_limit::FrameLimit;
+use crate::health_checks::commit_watch::CommitWatch;
+use crate::large_frames::transit::EntriesInTransit;
+use crate::leadership::placement::PlacementState;
+use crate::leadership::succession::Succession;
+use crate::log::LogState;
+use crate::log_time::LogClock;
+use crate::members::Members;
+use crate::members::bootstrap::Bootstrap;
+use crate::members::steady::WatchedMembers;
+use crate::members::unsupported_peers::UnsupportedPeers;
 use crate::origin::continuation::ClusterContinuation;
-use crate::replica::apply::Apply;
-use crate::replica::commit_watch::CommitWatch;
-use crate::replica::context::Context;
-use crate::replica::frame_limit::FrameLimit;
-use crate::replica::large_frames::transit::EntriesInTransit;
-use crate::replica::log::LogState;
-use crate::replica::log_time::LogClock;
-use crate::replica::members::Members;
-use crate::replica::members::bootstrap::Bootstrap;
-use crate::replica::members::steady::WatchedMembers;
-use crate::replica::outputs::Outputs;
-use crate::replica::placement::PlacementState;
-use crate::replica::requests::Requests;
-use crate::replica::rollback::{RollbackGuard, rollback_error};
-use crate::replica::snapshot_transfer::SnapshotTransfers;
-use crate::replica::stored_origin::{StoredOrigin, is_rolled_back};
-use crate::replica::succession::Succession;
-use crate::replica::unsupported_peers::UnsupportedPeers;
 use crate::replica::{Buffers, Replica};
+use crate::requests::Requests;
+use crate::rollback::{RollbackGuard, rollback_error};
+use crate::transfer::SnapshotTransfers;
 
 /// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's
 /// options.

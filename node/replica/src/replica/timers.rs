@@ -8,8 +8,8 @@
 
 use quorate_consensus_api::{Engine, Time};
 
+use crate::context::Activity;
 use crate::replica::Replica;
-use crate::replica::quiescence::Activity;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the engine's next deadline: an election timeout, a heartbeat or a retry.

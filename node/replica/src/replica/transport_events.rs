@@ -14,15 +14,15 @@ use quorate_consensus_api::{
 };
 use quorate_mutation::mutated;
 
+use crate::context::outputs::Chunk;
+use crate::members::handshake::Relation;
 use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::message::running_version::RunningVersion;
 use crate::replica::Replica;
-use crate::replica::members::handshake::Relation;
-use crate::replica::outputs::Chunk;
 use crate::replica::proposing::read_event;
-use crate::replica::requests::forwarding::refuse;
+use crate::requests::forwarding::refuse;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles an event from the transport.

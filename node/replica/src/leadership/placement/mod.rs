@@ -1,0 +1,392 @@
+//! [`PlacementState`]: moves leadership to the preferred voter, by zone, priority and write
+//! latency.
+//!
+//! A member with placement options reports to its leader in each *round*, twice per election
+//! timeout. The leader needs no options of its own. It decides when a report arrives, and transfers
+//! leadership only to the sender, which was therefore alive a moment ago.
+//!
+//! Placement sets no timer. Its rounds run when heartbeats advance the replica, so a quiescent
+//! group has no rounds.
+//!
+//! Three rules prevent loops:
+//!
+//! * All leaders see the same order of ranks, and the engine's own priority is the first part of a
+//!   rank.
+//! * A member that would transfer leadership away, because of an impairment or a shutdown, reports
+//!   that it cannot lead.
+//! * A member that loses leadership for any other cause than placement or an operator reports that
+//!   it cannot lead, for a growing backoff.
+//!
+//! A voter's *rank* is its preference as the leader, from its priorities and its zone. A
+//! *generation* is a term or a ballot. A *quiescent* group is idle, and sends no heartbeats.
+
+mod leader;
+mod measurements;
+
+use std::collections::BTreeMap;
+
+use quorate_consensus_api::{Engine, Entry, Generation, NodeId, Time};
+
+use crate::config::{LeaderPlacement, NodeConfig};
+use crate::context::Activity;
+use crate::context::Context;
+use crate::context::rounds::{rounds, timeouts};
+use crate::leadership::placement::leader::Reporter;
+use crate::leadership::placement::measurements::Measurements;
+use crate::leadership::succession::{LeadershipBackoff, STABLE_TIMEOUTS, log};
+use crate::message::peer_message::{ClockMessage, PeerMessage};
+use crate::message::placement::{PlacementMessage, PlacementReport, Rank};
+use crate::placement_status::{LeaderMove, MoveReason, PlacementStatus};
+use crate::replica::Replica;
+
+/// The state of leader placement. It exists on a member with placement options, and on a leader
+/// that has received a report.
+#[derive(Default, Debug)]
+pub(crate) struct PlacementState {
+    status: PlacementStatus,
+    /// Number of changes of `status`.
+    changes: u64,
+    /// The current leadership, while a leader is known.
+    term: Option<Term>,
+    /// The transfer that a leader has announced, until its outcome is known.
+    transfer: Option<Transfer>,
+    /// The time of the next round.
+    round_at: Time,
+    /// The backoff after this member lost leadership.
+    backoff: LeadershipBackoff,
+    /// Whether this node is shutting down, and so reports that it cannot lead.
+    is_stopping: bool,
+    /// Set if this member places by latency.
+    measurements: Option<Measurements>,
+    /// The members that have reported to this node.
+    reporters: BTreeMap<NodeId, Reporter>,
+    /// The time until which this leader must not quiesce, because a voter with a higher rank is
+    /// ready.
+    awake_until: Time,
+}
+
+/// A generation with a known leader.
+#[derive(Clone, Copy, Debug)]
+struct Term {
+    generation: Generation,
+    leader: NodeId,
+    /// The time at which this node learned of the leader.
+    since: Time,
+}
+
+/// A transfer that the leader `from` began in `generation`.
+#[derive(Clone, Copy, Debug)]
+struct Transfer {
+    generation: Generation,
+    from: NodeId,
+    to: Option<NodeId>,
+    reason: MoveReason,
+    /// The time after which a new leader is no longer attributed to this transfer.
+    deadline: Time,
+}
+
+impl PlacementState {
+    /// Returns the state for a member with placement options. `can_transfer` says whether the
+    /// engine transfers leadership. If not, there is no placement.
+    pub(crate) fn of(config: &NodeConfig, can_transfer: bool) -> Option<Box<Self>> {
+        if !can_transfer || !config.has_placement() {
+            return None;
+        }
+        let mut placement = Box::<Self>::default();
+        if config.leader_placement == LeaderPlacement::Latency {
+            placement.measurements = Some(Measurements::default());
+        }
+        Some(placement)
+    }
+
+    /// Returns whether this leader is about to move leadership, and so must not quiesce.
+    pub(crate) fn is_moving(&self, now: Time) -> bool {
+        now < self.awake_until
+    }
+
+    /// Records that this node is shutting down.
+    pub(crate) const fn stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Records the round trip of a clock query.
+    pub(crate) fn clock_message_received(
+        &mut self,
+        from: NodeId,
+        message: ClockMessage,
+        cx: &Context,
+    ) {
+        if let Some(measurements) = &mut self.measurements
+            && let ClockMessage::Reading {
+                incarnation, asked, ..
+            } = message
+            && incarnation == cx.identity.incarnation
+            && asked <= cx.now
+        {
+            measurements.record_round_trip(from, cx.now.since(asked));
+        }
+    }
+
+    fn set_status(&mut self, status: PlacementStatus) {
+        self.changes += u64::from(self.status != status);
+        self.status = status;
+    }
+
+    /// Records a move, unless a later move is known.
+    fn record_move(&mut self, moved: LeaderMove, cx: &Context) {
+        if self
+            .status
+            .last_move
+            .is_some_and(|known| known.generation >= moved.generation)
+        {
+            return;
+        }
+        self.set_status(PlacementStatus {
+            last_move: Some(moved),
+            ..self.status
+        });
+        if let Some(reporter) = self.reporters.get_mut(&moved.to) {
+            reporter.backoff = LeadershipBackoff::default();
+        }
+        if moved.generation == cx.engine_status.generation {
+            log(cx, format_args!("leadership moved {moved}"));
+        }
+    }
+
+    /// Follows the engine's leadership: ends the previous term, and completes an announced
+    /// transfer.
+    fn observe_leader(&mut self, cx: &Context) {
+        let generation = cx.engine_status.generation;
+        let leader = cx.engine_status.leader;
+        self.transfer.take_if(|transfer| cx.now > transfer.deadline);
+        if self.term.map(|term| (term.generation, term.leader))
+            != leader.map(|leader| (generation, leader))
+        {
+            let next = leader.map(|leader| Term {
+                generation,
+                leader,
+                since: cx.now,
+            });
+            let led = std::mem::replace(&mut self.term, next)
+                .filter(|term| term.leader == cx.identity.node);
+            if led.is_some_and(|led| cx.now.since(led.since) >= timeouts(STABLE_TIMEOUTS, cx)) {
+                self.backoff = LeadershipBackoff::default();
+            }
+            if led.is_some() && self.transfer.is_none() {
+                self.backoff.start(cx);
+            }
+            for reporter in self.reporters.values_mut() {
+                reporter.expire();
+            }
+            self.set_status(PlacementStatus {
+                reason: None,
+                ..self.status
+            });
+            self.round_at = Time::ZERO;
+            self.awake_until = Time::ZERO;
+        }
+        if let Some(to) = leader
+            && let Some(transfer) = self
+                .transfer
+                .take_if(|transfer| transfer.generation < generation)
+            && to != transfer.from
+            && transfer.to.is_none_or(|target| target == to)
+        {
+            self.record_move(
+                LeaderMove {
+                    from: transfer.from,
+                    to,
+                    generation,
+                    reason: transfer.reason,
+                },
+                cx,
+            );
+        }
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Returns the state of leader placement. Returns `None` if this node has no placement options,
+    /// unless it leads members that have them.
+    pub fn leader_placement(&self) -> Option<PlacementStatus> {
+        self.placement.as_ref().map(|placement| placement.status)
+    }
+
+    /// Returns a number that changes whenever [`leader_placement`](Self::leader_placement) changes.
+    pub fn placement_changes(&self) -> u64 {
+        self.placement
+            .as_ref()
+            .map_or(0, |placement| placement.changes + 1)
+    }
+
+    /// Counts the commands of an entry that this leader accepts.
+    #[inline]
+    pub(crate) fn count_writes(&mut self, entry: &Entry) {
+        if let Some(PlacementState {
+            measurements: Some(measurements),
+            ..
+        }) = self.placement.as_deref_mut()
+        {
+            measurements.record_writes(entry.proposal.node, entry.count);
+        }
+    }
+
+    /// Follows changes of leadership, and runs a round if it is due.
+    pub(crate) fn advance_placement(&mut self) {
+        let Self {
+            placement: Some(placement),
+            cx,
+            ..
+        } = self
+        else {
+            return;
+        };
+        placement.observe_leader(cx);
+        if placement.term.is_none() {
+            return;
+        }
+        if !cx.leads() && !cx.config.has_placement() {
+            self.placement = None;
+        } else if cx.now >= placement.round_at && cx.activity == Activity::Awake {
+            self.run_placement_round();
+        }
+    }
+
+    /// Measures the round trips, and sends a follower's report or updates a leader's reason.
+    #[cold]
+    fn run_placement_round(&mut self) {
+        let rank = self.rank();
+        let can_lead = self.can_lead();
+        let Self {
+            placement: Some(placement),
+            engine,
+            cx,
+            ..
+        } = self
+        else {
+            return;
+        };
+        let members = engine.membership();
+        let me = cx.identity.node;
+        placement.round_at = cx.now + rounds(1, cx);
+        placement
+            .reporters
+            .retain(|node, _| members.contains(*node));
+        if let Some(measurements) = &mut placement.measurements {
+            measurements.begin_round(members, me);
+            let query = ClockMessage::Query {
+                incarnation: cx.identity.incarnation,
+                asked: cx.now,
+            };
+            // A learner is no candidate, so its round trips are measured from the voters only.
+            for node in members
+                .members()
+                .filter(|node| *node != me && members.is_voter(me))
+            {
+                cx.send(node, PeerMessage::Clocks(query));
+            }
+        }
+        if cx.leads() {
+            return placement.update_reason(rank, engine, cx);
+        }
+        if let Some(term) = placement.term {
+            let round_trips = placement
+                .measurements
+                .as_ref()
+                .map(Measurements::median_round_trips)
+                .unwrap_or_default();
+            let report = PlacementReport {
+                rank,
+                can_lead,
+                round_trips,
+            };
+            let message = PlacementMessage::Report {
+                generation: term.generation,
+                report,
+                last_move: placement.status.last_move,
+            };
+            cx.send(term.leader, PeerMessage::Placement(message));
+        }
+    }
+
+    /// Handles a placement message from a member.
+    #[cold]
+    pub(crate) fn placement_received(&mut self, from: NodeId, message: PlacementMessage) {
+        match message {
+            PlacementMessage::Report {
+                generation,
+                report,
+                last_move,
+            } => {
+                if E::CAPABILITIES.leadership_transfer && self.cx.leads_in(generation) {
+                    self.report_received(from, report, last_move);
+                }
+            }
+            PlacementMessage::Status { generation, status } => {
+                let Self {
+                    placement: Some(placement),
+                    cx,
+                    ..
+                } = self
+                else {
+                    return;
+                };
+                placement.observe_leader(cx);
+                if placement
+                    .term
+                    .is_some_and(|term| (term.generation, term.leader) == (generation, from))
+                {
+                    if let Some(moved) = status.last_move {
+                        placement.record_move(moved, cx);
+                    }
+                    placement.set_status(PlacementStatus {
+                        reason: status.reason,
+                        ..placement.status
+                    });
+                }
+            }
+            PlacementMessage::Transfer {
+                generation,
+                to,
+                reason,
+            } => {
+                let Self {
+                    placement: Some(placement),
+                    cx,
+                    ..
+                } = self
+                else {
+                    return;
+                };
+                // The message may arrive just after the election that it causes.
+                if generation.round.saturating_add(1) >= cx.engine_status.generation.round {
+                    let deadline = cx.now + cx.config.election_timeout_max;
+                    placement.transfer = Some(Transfer {
+                        generation,
+                        from,
+                        to,
+                        reason,
+                        deadline,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Returns whether this member would keep leadership.
+    fn can_lead(&self) -> bool {
+        let is_willing = |placement: &PlacementState| {
+            !placement.is_stopping && self.cx.now >= placement.backoff.until
+        };
+        self.placement.as_deref().is_some_and(is_willing) && !self.is_impaired()
+    }
+
+    /// Returns this member's rank.
+    fn rank(&self) -> Rank {
+        Rank {
+            engine_priority: self.engine.priority(),
+            is_in_preferred_zone: self.cx.config.is_in_preferred_zone(),
+            priority: self.cx.config.leader_priority,
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! [`Reports`]: the exchange of impairments between the voters.
+//!
+//! A report goes to all voters, so that a new leader knows the impairments from its first moment.
+//!
+//! An *impairment* is a reason why a voter would be a poor leader. A *round* is half an election
+//! timeout. A *quiescent* group is idle, and has no rounds.
+
+use std::collections::BTreeMap;
+
+use quorate_consensus_api::{Engine, Membership, NodeId};
+
+use crate::context::Activity;
+use crate::message::impairment::Impairment;
+use crate::message::peer_message::PeerMessage;
+use crate::replica::Replica;
+
+/// Number of rounds for which a report counts.
+pub(crate) const REPORT_ROUNDS: u32 = 3;
+
+/// The reports that this member has sent and received.
+#[derive(Default, Debug)]
+pub(crate) struct Reports {
+    /// The impairment that this member has reported in the current round.
+    sent: Option<Impairment>,
+    /// The last report of each other member.
+    received: BTreeMap<NodeId, Report>,
+}
+
+/// A report of another member.
+#[derive(Debug)]
+struct Report {
+    impairment: Impairment,
+    /// Number of rounds for which `impairment` still counts. Rounds are counted instead of time, so
+    /// that a report is kept while the group is quiescent.
+    rounds_left: u32,
+}
+
+impl Reports {
+    /// Returns the impairment that `node` has reported recently.
+    pub(super) fn of(&self, node: NodeId) -> Option<Impairment> {
+        Some(self.received.get(&node)?.impairment)
+    }
+
+    /// Ages the received reports, drops former members, and makes this member's report due.
+    pub(super) fn begin_round(&mut self, members: &Membership) {
+        self.sent = None;
+        self.received.retain(|node, report| {
+            report.rounds_left -= 1;
+            report.rounds_left > 0 && members.contains(*node)
+        });
+    }
+
+    /// Records the report of `from`.
+    pub(crate) fn record(&mut self, from: NodeId, impairment: Impairment) {
+        let report = Report {
+            impairment,
+            rounds_left: REPORT_ROUNDS,
+        };
+        self.received.insert(from, report);
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Sends this voter's impairment to the other voters, unless it was sent in this round.
+    pub(super) fn report_impairment(&mut self) {
+        let Some(impairment) = self.impairment() else {
+            return;
+        };
+        let reports = &mut self.succession.reports;
+        let cx = &mut self.cx;
+        let members = self.engine.membership();
+        let me = cx.identity.node;
+        if reports.sent >= Some(impairment)
+            || cx.activity != Activity::Awake
+            || !members.is_voter(me)
+        {
+            return;
+        }
+        reports.sent = Some(impairment);
+        for &voter in members.voters().iter().filter(|voter| **voter != me) {
+            cx.send(voter, PeerMessage::Impaired(impairment));
+        }
+    }
+}

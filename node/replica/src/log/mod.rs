@@ -1,0 +1,144 @@
+//! [`LogState`]: the replica's view of its log: cached entries, pending writes and free space.
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
+
+pub(crate) mod cache;
+pub(crate) mod disk_space;
+pub(crate) mod entry_blocks;
+pub(crate) mod write_pipeline;
+
+use quorate_consensus_api::{Batch, Effects, Index, Op, Time, WriteSeq};
+use quorate_mutation::mutated;
+
+use self::cache::Cache;
+use self::disk_space::DiskSpaceMonitor;
+use self::entry_blocks::EntryBlocks;
+use self::write_pipeline::WritePipeline;
+use crate::config::NodeConfig;
+use crate::context::stored_origin::StoredOrigin;
+use crate::health::local::SlowSyncs;
+
+/// The replica's view of its log. `M` is the engine's message type.
+#[derive(Debug)]
+pub(crate) struct LogState<M> {
+    pub(crate) commit: Index,
+    /// The last compacted index.
+    pub(crate) compacted: Index,
+    pub(crate) cache: Cache,
+    pub(crate) writes: WritePipeline<M>,
+    /// The entries that are encoded or read from disk for peers.
+    pub(crate) blocks: EntryBlocks,
+    pub(crate) disk_space: DiskSpaceMonitor,
+    /// The time since which the disk has reported no progress. Meaningful only while a write is in
+    /// flight.
+    pub(crate) last_disk_progress: Time,
+    /// The recent slow syncs, for health checks.
+    pub(crate) slow_syncs: SlowSyncs,
+}
+
+impl<M> LogState<M> {
+    pub(crate) fn new(config: &NodeConfig, commit: Index, compacted: Index) -> Self {
+        Self {
+            commit,
+            compacted,
+            cache: Cache::new(config.cache_bytes_max),
+            writes: WritePipeline::default(),
+            blocks: EntryBlocks::default(),
+            disk_space: DiskSpaceMonitor::new(),
+            last_disk_progress: Time::ZERO,
+            slow_syncs: SlowSyncs::default(),
+        }
+    }
+
+    /// Takes the engine's log writes, and [queues](Self::queue_write) them.
+    pub(crate) fn take_writes(&mut self, effects: &mut Effects<M>, origin: &mut StoredOrigin) {
+        if let Some((seq, batch)) = effects.take_batch() {
+            self.queue_write(seq, batch, origin);
+        }
+    }
+
+    /// Queues a log write and updates the cache. Adds the cluster ID in `origin` to each hard state.
+    pub(crate) fn queue_write(&mut self, seq: WriteSeq, batch: Batch, origin: &mut StoredOrigin) {
+        let mut has_hard_state = false;
+        for op in batch.ops() {
+            match op {
+                Op::Put(entry) => {
+                    self.blocks.invalidate_block(entry.index);
+                    self.writes.put(seq, entry.index);
+                    self.cache.put(entry.clone());
+                }
+                Op::TruncateFrom(from) => {
+                    assert!(*from > self.commit, "a committed entry is never truncated");
+                    self.blocks.invalidate_all();
+                    if !mutated("node/truncated-entries-stay-cached") {
+                        self.cache.truncate_from(*from);
+                    }
+                }
+                Op::Compact { upto, .. } => {
+                    self.compacted = self.compacted.max(*upto);
+                    self.cache.compact(*upto);
+                }
+                Op::HardState(_) => has_hard_state = true,
+                Op::SnapshotMark(_) | Op::Watermark(_) => {}
+            }
+        }
+        self.writes.queue(
+            seq,
+            if has_hard_state {
+                origin.add_to(batch)
+            } else {
+                batch
+            },
+        );
+    }
+
+    /// Returns the highest index that is both committed and durable on this node.
+    pub(crate) fn durable_commit(&self) -> Index {
+        if mutated("node/applied-before-durable") {
+            return self.commit;
+        }
+        self.commit.min(self.writes.first_undurable().prev())
+    }
+
+    /// Evicts all durable entries, and frees the buffers.
+    pub(crate) fn shrink(&mut self) {
+        self.cache.evict(self.writes.first_undurable());
+        self.cache.shrink_to_fit();
+        self.blocks.free_buffers();
+    }
+
+    /// Evicts durable entries that exceed the cache's budget. During a snapshot restore, evicts all
+    /// durable entries.
+    pub(crate) fn shrink_cache(&mut self, is_restoring: bool) {
+        let undurable = self.writes.first_undurable();
+        if is_restoring {
+            return self.cache.evict(undurable);
+        }
+        if !mutated("node/cache-never-shrinks") {
+            self.cache.shrink(undurable);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_consensus_api::{Entry, Generation};
+
+    use super::*;
+
+    #[test]
+    fn durable_commit_waits_for_local_write() {
+        let mut log = LogState::new(&NodeConfig::default(), Index::ZERO, Index::ZERO);
+        let mut effects = Effects::<()>::new();
+        for index in [1, 2] {
+            effects.write(Op::Put(Entry::noop(Generation::ZERO, Index(index))));
+            log.take_writes(&mut effects, &mut StoredOrigin::default());
+        }
+        log.commit = Index(2);
+        assert_eq!(log.durable_commit(), Index::ZERO);
+        log.writes.durable(WriteSeq(1));
+        assert_eq!(log.durable_commit(), Index(1));
+        log.shrink_cache(true);
+        assert!(log.cache.get(Index(1)).is_none() && log.cache.get(Index(2)).is_some());
+    }
+}

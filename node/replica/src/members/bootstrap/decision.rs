@@ -1,0 +1,96 @@
+//! [`BootstrapDecision`]: the initial members agree on the initial state and the ID of their
+//! cluster.
+//!
+//! Each response carries the sender's initial state. A member is *ready* once all others have
+//! responded with the same state. It derives the cluster's origin once all others are ready too.
+//! Release 0.1.3 needs that second round.
+//!
+//! The *origin* is the cluster ID, with the digest of the cluster's initial state. A *store* is a
+//! node's disk, identified by a random ID. A *hello* identifies the sender's cluster in a
+//! handshake.
+
+use quorate_consensus_api::{Identity, Membership, NodeId};
+use quorate_mutation::mutated;
+
+use crate::members::bootstrap::Bootstrap;
+use crate::message::hello::Hello;
+use crate::origin::Origin;
+
+/// The result of a bootstrap.
+#[derive(Clone, Debug)]
+pub(crate) struct BootstrapDecision {
+    /// The initial members with their stores.
+    pub(crate) members: Membership,
+    /// `None` if another initial member has already completed the bootstrap without an origin. The
+    /// cluster then gets its ID from an agreement entry.
+    pub(crate) origin: Option<Origin>,
+}
+
+impl<O: Clone> Bootstrap<O> {
+    fn hellos(&self) -> impl Iterator<Item = (NodeId, &Hello)> {
+        self.responded
+            .iter()
+            .map(|(member, response)| (*member, &response.hello))
+    }
+
+    /// Returns the initial members whose initial state differs from this node's state.
+    pub(super) fn with_other_state(&self) -> Vec<NodeId> {
+        if mutated("node/any-initial-state") {
+            return Vec::new();
+        }
+        let differs = |hello: &Hello| {
+            let state = hello.initial.or_else(|| hello.origin?.initial);
+            state.is_some_and(|other| !self.state.matches(&other))
+        };
+        self.hellos()
+            .filter(|(_, hello)| differs(hello))
+            .map(|(member, _)| member)
+            .collect()
+    }
+
+    /// Returns whether all members that have responded are also bootstrapping.
+    pub(super) fn are_all_bootstrapping(&self) -> bool {
+        self.hellos().all(|(_, hello)| hello.initial.is_some())
+    }
+
+    /// Returns the members that have responded but are not ready.
+    pub(super) fn unready(&self) -> impl Iterator<Item = NodeId> {
+        self.hellos()
+            .filter(|(_, hello)| hello.initial.is_some() && !hello.is_ready)
+            .map(|(member, _)| member)
+    }
+
+    /// Returns any member that has reported that it is ready.
+    pub(super) fn ready_member(&self) -> Option<NodeId> {
+        self.hellos()
+            .find(|(_, hello)| hello.is_ready)
+            .map(|(member, _)| member)
+    }
+
+    /// Returns the decision, if it can be made. All of `members` must have responded with the same
+    /// state.
+    pub(super) fn decision(
+        &self,
+        identity: &Identity,
+        members: Membership,
+    ) -> Option<BootstrapDecision> {
+        let origin = match self.hellos().find_map(|(_, hello)| hello.origin) {
+            Some(origin) => Some(Origin {
+                initial: origin.initial.map(|_| self.state),
+                ..origin
+            }),
+            None if !self.are_all_bootstrapping() => None,
+            None if self.unready().next().is_some() => return None,
+            None if self.continuation.is_some() => self.continuation.map(|it| it.origin()),
+            None => Some(Origin::of_bootstrap(
+                identity,
+                &members,
+                self.state,
+                self.lineage,
+            )),
+        };
+        // A member without an origin has not confirmed the logs of a change of engine.
+        let is_confirmed = origin.is_some() || self.continuation.is_none();
+        is_confirmed.then_some(BootstrapDecision { members, origin })
+    }
+}

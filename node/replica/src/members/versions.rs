@@ -1,0 +1,457 @@
+//! [`Versions`]: exchanges the members' versions, and proposes a new [`ClusterVersion`] once all
+//! members support it.
+//!
+//! A member that runs a version above the agreed version queries the others, and includes its own
+//! version. The leader, or the first voter of a leaderless engine, proposes the lowest version once
+//! it has a recent report from every member. If a member is downgraded at that moment, the
+//! agreement entry stops it. A member may offer less than it runs: see [`finalize`].
+//!
+//! The *agreed version* is the version that all members support, as the log records it. A
+//! *command schema* describes the encoding of a program's commands.
+
+mod command_schemas;
+mod finalize;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_consensus_api::{Membership, NodeId, Role, Time};
+use quorate_serde_check::PayloadSchema;
+
+use crate::cluster_version::{ClusterVersion, Upgrade};
+use crate::context::Context;
+use crate::members::versions::command_schemas::CommandSchemas;
+use crate::message::peer_message::{NodeMessage, PeerMessage};
+use crate::message::running_version::RunningVersion;
+
+/// The version of this node, the agreed version, and the versions that other members have reported.
+#[derive(Debug)]
+pub(crate) struct Versions {
+    pub(crate) own: ClusterVersion,
+    pub(crate) agreed: ClusterVersion,
+    /// The option [`manual_finalize`](crate::NodeConfig::manual_finalize).
+    is_manual: bool,
+    /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
+    /// that offers an earlier version. Such a cluster has no version to roll back to.
+    pub(crate) is_cluster_new: bool,
+    /// The time at which a queued finalization is withdrawn, or [`Time::MAX`].
+    withdraw_at: Time,
+    reports: BTreeMap<NodeId, VersionReport>,
+    /// The time of the next round of queries.
+    query_at: Time,
+    /// The time of the next query or timeout, or [`Time::MAX`].
+    deadline: Time,
+    /// The deadline of the agreement proposal in flight.
+    agreeing_until: Time,
+    /// The time since which this node has run a version above the agreed version.
+    ahead_since: Option<Time>,
+    /// The request timeout, once it has passed since `ahead_since`.
+    waited: Option<Duration>,
+    /// Whether there are no members to agree with, because the cluster is not bootstrapped or this
+    /// node is not a member.
+    has_no_peers: bool,
+    /// Counts changes of [`upgrade`](Self::upgrade).
+    changes: u64,
+    pub(crate) schemas: CommandSchemas,
+}
+
+/// The state of the version query to another member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum VersionReport {
+    /// No response yet. Holds the time of the first query.
+    Pending(Time),
+    /// No response within the timeout. [`Upgrade`] lists the member as behind.
+    TimedOut,
+    /// The member reported this version at this time.
+    Runs(MemberVersion, Time),
+}
+
+/// The versions that a member has reported.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct MemberVersion {
+    runs: ClusterVersion,
+    /// The highest version that the members may agree on without the operator.
+    offers: ClusterVersion,
+}
+
+impl Versions {
+    pub(crate) fn new(is_manual: bool) -> Self {
+        Self {
+            own: ClusterVersion::with_machine(0),
+            agreed: ClusterVersion::default(),
+            is_manual,
+            is_cluster_new: false,
+            withdraw_at: Time::MAX,
+            reports: BTreeMap::default(),
+            query_at: Time::ZERO,
+            deadline: Time::MAX,
+            agreeing_until: Time::ZERO,
+            ahead_since: None,
+            waited: None,
+            has_no_peers: false,
+            changes: 0,
+            schemas: CommandSchemas::default(),
+        }
+    }
+
+    /// Returns whether this node offers a version above the agreed version.
+    fn is_ahead(&self) -> bool {
+        !self.agreed.covers(self.offered())
+    }
+
+    /// Returns whether this node offers a version above the agreed version, and no member is known
+    /// to block an agreement.
+    pub(crate) fn is_undecided(&self, members: &Membership) -> bool {
+        let is_behind = |member| match self.reports.get(&member) {
+            Some(VersionReport::Runs(version, _)) => {
+                let offers = version.offers.highest(ClusterVersion::BASELINE);
+                self.agreed.covers(offers.lowest(self.offered()))
+            }
+            report => report == Some(&VersionReport::TimedOut),
+        };
+        self.is_ahead() && !members.members().any(is_behind)
+    }
+
+    pub(crate) fn next_deadline(&self) -> Time {
+        self.deadline
+            .min(self.withdraw_at)
+            .min(self.schemas.next_deadline())
+    }
+
+    /// Returns whether the schemas were exchanged and match, and no new version is to be agreed on.
+    pub(crate) fn is_steady(&self, members: &Membership, me: NodeId) -> bool {
+        let is_digest_sent =
+            self.schemas.is_digest_sent || members.members().all(|member| member == me);
+        is_digest_sent
+            && !self.is_ahead()
+            && !self.schemas.are_mixed()
+            && self.next_deadline() == Time::MAX
+    }
+
+    /// Schedules a new exchange of versions and schemas, because a peer has connected.
+    pub(crate) const fn peer_connected(&mut self, now: Time) {
+        self.query_at = now;
+        self.schemas.resend_digest();
+    }
+
+    /// Discards the version of an unreachable member, which may restart with another version.
+    pub(crate) fn peer_unreachable(&mut self, now: Time, node: NodeId) {
+        self.schemas.peer_unreachable(node);
+        if let Some(report @ VersionReport::Runs(..)) = self.reports.get_mut(&node) {
+            *report = VersionReport::Pending(now);
+            self.changes += 1;
+        }
+    }
+
+    /// Tracks the wait for an agreement. A request that needs the new version waits no longer than
+    /// it would for a leader.
+    fn track_agreement_wait(&mut self, now: Time, deadline: Duration) {
+        let expires_at = *self.ahead_since.get_or_insert(now) + deadline;
+        if self.waited.is_none() && now >= expires_at {
+            self.waited = Some(deadline);
+            self.changes += 1;
+        }
+        self.deadline = if self.waited.is_none() {
+            expires_at
+        } else {
+            Time::MAX
+        };
+    }
+
+    /// Records a query to `node`, and expires its report if that is too old.
+    fn record_query(&mut self, now: Time, node: NodeId, timeout: Duration) {
+        let report = self
+            .reports
+            .entry(node)
+            .or_insert(VersionReport::Pending(now));
+        let before = *report;
+        *report = match before {
+            VersionReport::Pending(since) if since + timeout <= now => VersionReport::TimedOut,
+            VersionReport::Runs(_, at) if at + timeout * 2 <= now => VersionReport::Pending(at),
+            as_before => as_before,
+        };
+        self.changes += u64::from(*report != before);
+    }
+
+    /// Returns the lowest offer of all members, if each has reported its version at or after
+    /// `since`.
+    fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
+        let mut lowest = self.offered();
+        for member in members.members().filter(|member| *member != me) {
+            match self.reports.get(&member)? {
+                VersionReport::Runs(version, at) if *at >= since => {
+                    lowest = lowest.lowest(version.offers);
+                }
+                _ => return None,
+            }
+        }
+        Some(lowest)
+    }
+}
+
+impl Versions {
+    /// Records an agreed version from an entry or a snapshot.
+    pub(crate) fn agree(&mut self, version: ClusterVersion) {
+        let agreed = self.agreed.highest(version);
+        if agreed != self.agreed {
+            self.agreed = agreed;
+            self.agreeing_until = Time::ZERO;
+            if agreed.machine >= self.own.machine {
+                self.withdraw_at = Time::MAX;
+            }
+            self.ahead_since = None;
+            self.waited = None;
+            self.changes += 1;
+        }
+    }
+
+    /// Returns the progress of the upgrade.
+    pub(crate) fn upgrade(&self, me: NodeId, members: &Membership) -> Upgrade {
+        let Self {
+            own,
+            agreed,
+            reports,
+            waited,
+            ..
+        } = self;
+        let mut upgrade = Upgrade {
+            agreed: *agreed,
+            own: *own,
+            waited: *waited,
+            behind: Vec::new(),
+            awaits_finalize: self.holds_back(),
+        };
+        if !agreed.covers(*own) {
+            for node in members.members().filter(|node| *node != me) {
+                match reports.get(&node) {
+                    Some(VersionReport::Runs(MemberVersion { runs, offers, .. }, _)) => {
+                        upgrade.awaits_finalize |= offers.machine < runs.machine;
+                        if !runs.covers(*own) {
+                            upgrade.behind.push((node, Some(*runs)));
+                        }
+                    }
+                    Some(VersionReport::TimedOut) => upgrade.behind.push((node, None)),
+                    Some(VersionReport::Pending(_)) | None => {}
+                }
+            }
+        }
+        upgrade
+    }
+
+    /// Returns a counter that increases whenever [`upgrade`](Self::upgrade) changes.
+    pub(crate) const fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Records the version that a member `offers`, and the version that it runs. With `asks`,
+    /// responds with this node's version.
+    pub(crate) fn record_report(
+        &mut self,
+        from: NodeId,
+        offers: ClusterVersion,
+        running: RunningVersion,
+        asks: bool,
+        cx: &mut Context,
+    ) {
+        self.is_cluster_new &= offers.machine >= self.own.machine;
+        let runs = ClusterVersion {
+            core: running.core_max,
+            ..running.version
+        };
+        let version = MemberVersion { runs, offers };
+        // Another version of the state machine may have other commands, so its schema is not
+        // compared.
+        let is_same_version = runs.machine == self.own.machine;
+        if self.schemas.record_digest(
+            cx.now,
+            from,
+            if is_same_version { running.schema } else { 0 },
+        ) {
+            cx.send(
+                from,
+                PeerMessage::PayloadSchema(PayloadSchema::clone(self.schemas.own())),
+            );
+        }
+        if asks {
+            self.send_version(from, false, cx);
+        }
+        let before = self
+            .reports
+            .insert(from, VersionReport::Runs(version, cx.now));
+        let is_new = !matches!(before, Some(VersionReport::Runs(before, _)) if before == version);
+        if is_new {
+            self.changes += 1;
+            // The reports of the other members may be too old for an agreement.
+            self.query_at = cx.now;
+        }
+    }
+
+    /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
+    pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
+        let running = RunningVersion {
+            version: self.own,
+            schema: self.schemas.own_digest(),
+            core_max: self.own.core,
+        };
+        let message: NodeMessage = PeerMessage::Version {
+            version: self.offered(),
+            asks,
+        };
+        cx.send_with(to, &message, running.attachment(), None);
+    }
+
+    /// Exchanges versions and digests of command schemas with all members, unless that was done
+    /// since the last new connection.
+    pub(crate) fn broadcast_schema_digest(&mut self, members: &Membership, cx: &mut Context) {
+        let me = cx.identity.node;
+        if !self.schemas.is_digest_sent {
+            for member in members.members().filter(|member| *member != me) {
+                self.schemas.is_digest_sent = true;
+                self.send_version(member, true, cx);
+            }
+        }
+    }
+
+    /// Queries the other members' versions. Returns the version to propose, if all members run a
+    /// version above the agreed version.
+    #[inline]
+    pub(crate) fn exchange(
+        &mut self,
+        members: &Membership,
+        is_bootstrapping: bool,
+        cx: &mut Context,
+    ) -> Option<ClusterVersion> {
+        if !self.is_ahead() {
+            self.deadline = Time::MAX;
+            return None; // the common case
+        }
+        self.seek_agreement(members, is_bootstrapping, cx)
+    }
+
+    /// The slow path of [`exchange`](Self::exchange), for a node that runs a version above the
+    /// agreed version.
+    #[cold]
+    fn seek_agreement(
+        &mut self,
+        members: &Membership,
+        is_bootstrapping: bool,
+        cx: &mut Context,
+    ) -> Option<ClusterVersion> {
+        let me = cx.identity.node;
+        let timeout = cx.config.election_timeout_max;
+        let has_no_peers = is_bootstrapping || !members.contains(me);
+        if has_no_peers != self.has_no_peers {
+            self.has_no_peers = has_no_peers;
+            self.ahead_since = None;
+            self.waited = None;
+            self.changes += 1;
+        }
+        self.track_agreement_wait(cx.now, cx.config.request_timeout);
+        // After a restart, the agreement on the baseline is usually in the log, and only its commit
+        // is unknown. A host would query the members of each of its groups for nothing.
+        let awaits_commit = cx.engine_status.role != Role::Peer
+            && cx.engine_status.leader.is_none()
+            && ClusterVersion::BASELINE.covers(self.offered());
+        if has_no_peers || awaits_commit {
+            return None;
+        }
+        if self.query_at <= cx.now {
+            let is_awaited = self
+                .reports
+                .values()
+                .any(|report| matches!(report, VersionReport::Pending(_)));
+            let interval = if is_awaited {
+                cx.config.heartbeat
+            } else {
+                timeout
+            };
+            self.query_at = cx.now + interval;
+            for node in members.members().filter(|node| *node != me) {
+                self.record_query(cx.now, node, timeout);
+                self.send_version(node, true, cx);
+            }
+        }
+        self.deadline = self.query_at.min(self.deadline);
+        self.next_agreement(members, cx)
+    }
+
+    /// Returns the version that this node should propose, if no proposal is in flight, and all
+    /// reports are recent.
+    fn next_agreement(&mut self, members: &Membership, cx: &Context) -> Option<ClusterVersion> {
+        // A proposal would replace a queued finalization.
+        if self.agreeing_until > cx.now || self.withdraw_at != Time::MAX {
+            return None;
+        }
+        let me = cx.identity.node;
+        let is_proposer = match cx.engine_status.role {
+            Role::Leader => true,
+            Role::Peer => members.voters().first() == Some(&me),
+            _ => false,
+        };
+        let lowest = self.lowest(members, me, cx.now - cx.config.election_timeout_max)?;
+        let baseline = self.agreed.highest(ClusterVersion::BASELINE);
+        let version = if is_proposer {
+            baseline.highest(lowest)
+        } else if !lowest.covers(ClusterVersion::BASELINE) {
+            // Release 0.1.3 supports the baseline without offering it, so as the proposer it would
+            // never propose it.
+            baseline
+        } else {
+            return None;
+        };
+        if self.agreed.covers(version) {
+            return None;
+        }
+        self.agreeing_until = cx.now + cx.config.request_timeout;
+        Some(version)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::tests::context;
+    use crate::fixtures::voters;
+
+    const fn version(core: u32, machine: u32) -> ClusterVersion {
+        ClusterVersion { core, machine }
+    }
+
+    /// Returns what node 1 proposes in a new cluster that `leader` leads. All members run version 1
+    /// of the state machine, and the others offer `offers`.
+    fn proposal(leader: u64, is_manual: bool, offers: ClusterVersion) -> Option<ClusterVersion> {
+        let mut cx = context(leader);
+        let mut versions = Versions::new(is_manual);
+        versions.own = ClusterVersion::with_machine(1);
+        versions.agree(ClusterVersion::BOOTSTRAPPED);
+        let running = RunningVersion {
+            version: version(offers.core, 1),
+            schema: 0,
+            core_max: 2,
+        };
+        let members = voters(&[1, 2, 3]);
+        for node in [2, 3] {
+            assert_eq!(
+                versions.exchange(&members, false, &mut cx),
+                None,
+                "node {node} is silent"
+            );
+            versions.record_report(NodeId(node), offers, running, false, &mut cx);
+        }
+        assert_eq!(versions.upgrade(NodeId(1), &members).behind, []);
+        versions.exchange(&members, false, &mut cx)
+    }
+
+    #[test]
+    fn baseline_that_peers_support_without_offering_is_proposed_by_any_member() {
+        assert_eq!(proposal(1, false, version(1, 1)), Some(version(2, 1)));
+        assert_eq!(proposal(2, false, version(1, 1)), Some(version(2, 0)));
+        assert_eq!(proposal(2, false, version(2, 1)), None);
+    }
+
+    #[test]
+    fn held_back_version_is_not_proposed_with_baseline() {
+        assert_eq!(proposal(1, true, version(2, 1)), Some(version(2, 0)));
+        assert_eq!(proposal(1, false, version(1, 0)), Some(version(2, 0)));
+    }
+}

@@ -1,0 +1,236 @@
+//! [`Requests`]: the pending proposals and reads.
+//!
+//! A *generation* is a term or a ballot. An entry is *dispatched* once it is passed to the state
+//! machine. `P` and `R` are the *tickets* of proposals and reads: values that are returned with the
+//! result.
+
+mod backlog;
+pub(crate) mod forwarding;
+pub(crate) mod freshness;
+pub(crate) mod proposals;
+pub(crate) mod queue;
+pub(crate) mod reads;
+pub(crate) mod stage;
+pub(crate) mod waiting_list;
+
+use quorate_consensus_api::{
+    Effects, Error, Generation, Identity, Index, NodeId, Outcome, ReadId, Refusal,
+};
+use quorate_mutation::mutated;
+
+use self::forwarding::Forwarding;
+use self::proposals::{Proposals, TIMED_OUT};
+use self::reads::Reads;
+use crate::config::NodeConfig;
+use crate::context::Context;
+use crate::frame_limit::too_large_for_leader;
+use crate::message::peer_message::{ForwardRefusal, PeerMessage};
+
+/// The pending requests of this node's clients, and the state for requests that other members
+/// forward.
+#[derive(Debug)]
+pub(crate) struct Requests<P, R> {
+    pub(crate) proposals: Proposals<P>,
+    pub(crate) reads: Reads<R>,
+    pub(crate) forwarding: Forwarding,
+    /// Uncommitted proposals below this generation can never commit, so they are retried.
+    aborted: GenerationLimit,
+    /// Uncommitted proposals below this generation have an unknown outcome.
+    forgotten: GenerationLimit,
+}
+
+/// A generation below which the engine has settled all proposals.
+#[derive(Default, Debug)]
+struct GenerationLimit {
+    generation: Generation,
+    /// The limit takes effect once all entries up to this index are dispatched to the state
+    /// machine.
+    valid_after: Option<Index>,
+}
+
+impl GenerationLimit {
+    fn raise(&mut self, generation: Generation, valid_after: Index) {
+        if generation > self.generation {
+            *self = Self {
+                generation,
+                valid_after: Some(valid_after),
+            };
+        }
+    }
+
+    /// Returns the generation once, when `next`, the next entry to dispatch, has passed the limit's
+    /// index.
+    fn take_valid(&mut self, next: Index) -> Option<Generation> {
+        if next <= self.valid_after? {
+            return None;
+        }
+        self.valid_after = None;
+        Some(self.generation)
+    }
+}
+
+impl<P, R> Requests<P, R> {
+    pub(crate) fn new(identity: &Identity, config: &NodeConfig) -> Self {
+        let timing = config.timing();
+        let deadline = config.request_timeout;
+        Self {
+            proposals: Proposals::new(identity.clone(), deadline, config.entry_bytes_max),
+            reads: Reads::new(
+                deadline,
+                timing.election_timeout_max,
+                timing.election_timeout_min / 2,
+            ),
+            forwarding: Forwarding::default(),
+            aborted: GenerationLimit::default(),
+            forgotten: GenerationLimit::default(),
+        }
+    }
+
+    /// Returns whether nothing is pending, including internal proposals.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.proposals.is_idle() && self.reads.is_idle() && self.are_limits_taken()
+    }
+
+    /// Records the generations below which the engine has aborted or forgotten proposals. `commit`
+    /// is the commit index.
+    pub(crate) fn take_limits<M>(&mut self, effects: &Effects<M>, commit: Index) {
+        let mut upto = commit;
+        if mutated("node/settled-too-early") {
+            upto = Index::ZERO;
+        }
+        self.aborted.raise(effects.aborted_below(), upto);
+        self.forgotten.raise(effects.forgotten_below(), commit);
+    }
+
+    /// Records that all entries before `next` are dispatched. Retries or fails the settled
+    /// proposals that were not among them.
+    #[inline]
+    pub(crate) fn mark_dispatched_before(&mut self, next: Index) {
+        if !self.are_limits_taken() {
+            self.take_valid_limits(next);
+        }
+    }
+
+    /// Returns whether neither generation limit waits for entries to be dispatched.
+    const fn are_limits_taken(&self) -> bool {
+        self.aborted.valid_after.is_none() && self.forgotten.valid_after.is_none()
+    }
+
+    /// Retries or fails the proposals below each limit that takes effect before entry `next`.
+    #[cold]
+    fn take_valid_limits(&mut self, next: Index) {
+        if let Some(generation) = self.aborted.take_valid(next) {
+            self.proposals.retry_below(generation);
+        }
+        if let Some(generation) = self.forgotten.take_valid(next) {
+            self.proposals.end_below(generation);
+        }
+    }
+
+    /// Handles the outcome that the engine reports for a proposal of this node.
+    pub(crate) fn proposal_ended(&mut self, sequence: u64, outcome: Outcome, cx: &Context) {
+        match outcome {
+            Outcome::Accepted(generation) => self.proposals.mark_accepted(sequence, generation),
+            // A leader that is transferring leadership rejects proposals until its successor is
+            // elected.
+            Outcome::Refused(Refusal::NotLeader) => self.retry_later(sequence, cx),
+            Outcome::Refused(refusal) => {
+                self.proposals.end(
+                    sequence,
+                    &Error::Refused {
+                        reason: refusal.to_string(),
+                    },
+                );
+            }
+            Outcome::Completed => {} // never reported for a proposal
+            Outcome::Unknown => self
+                .proposals
+                .end(sequence, &Error::outcome_unknown(TIMED_OUT)),
+        }
+    }
+
+    /// Handles the engine's result for a read round. If another node requested the round, sends the
+    /// result to that node.
+    pub(crate) fn read_ended(
+        &mut self,
+        id: ReadId,
+        index: Result<Index, Refusal>,
+        cx: &mut Context,
+    ) {
+        let index = index.ok();
+        if let Some(requester) = self.reads.end_round(cx.now, id, index) {
+            cx.send(
+                requester.node,
+                PeerMessage::ReadResponse {
+                    incarnation: requester.incarnation,
+                    id: requester.id,
+                    index,
+                },
+            );
+        }
+    }
+
+    /// Handles the leader's final rejection of a forwarded proposal.
+    pub(crate) fn forward_refused(
+        &mut self,
+        leader: NodeId,
+        sequence: u64,
+        reason: ForwardRefusal,
+        cx: &Context,
+    ) {
+        match reason {
+            ForwardRefusal::NotLeader => self.retry_later(sequence, cx),
+            ForwardRefusal::StorageFull => self.proposals.end(sequence, &Error::StorageFull),
+            ForwardRefusal::TooLarge { bytes, bytes_max } => {
+                let error = too_large_for_leader(leader, bytes, bytes_max);
+                self.proposals.end(sequence, &error);
+            }
+        }
+    }
+
+    /// Schedules the retry of a rejected proposal after a backoff.
+    pub(crate) fn retry_later(&mut self, sequence: u64, cx: &Context) {
+        self.proposals.retry_rejected(sequence);
+        self.forwarding.start_backoff(cx);
+    }
+
+    /// Fails all reads, and all commands that are not in flight, with `error`.
+    pub(crate) fn fail_queued(&mut self, error: &Error) {
+        self.proposals.fail_queued(error);
+        self.reads.fail(error);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use quorate_consensus_api::{LogTime, NodeId, Time};
+
+    use super::*;
+    use crate::context::tests::context;
+    use crate::requests::queue::QueuedCommand;
+
+    #[test]
+    fn aborted_proposal_is_retried_after_committed_entries_dispatch() {
+        let cx = context(2);
+        let [earlier, later] = [1, 2].map(|term| Generation::new(term, NodeId(2)));
+        let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.config);
+        requests
+            .proposals
+            .push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "ticket");
+        requests
+            .proposals
+            .next_entry(LogTime::ZERO, earlier)
+            .unwrap();
+        let mut effects = Effects::<()>::new();
+        effects.abort_below(later);
+        requests.take_limits(&effects, Index(5));
+        requests.mark_dispatched_before(Index(5));
+        assert!(
+            !requests.proposals.may_propose(),
+            "entry 5 may be the proposal"
+        );
+        requests.mark_dispatched_before(Index(6));
+        assert!(requests.proposals.may_propose());
+    }
+}

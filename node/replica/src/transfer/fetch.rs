@@ -1,0 +1,137 @@
+//! [`Fetch`]: gets the state from a peer, for a node that starts with a damaged snapshot, or with a
+//! database that does not fit its log.
+//!
+//! The log is intact, so the node keeps its votes and entries, and takes part in the consensus
+//! protocol as before. Only its state machine waits, as during a long restore. The node requests a
+//! snapshot with the message that delegates a transfer, and names itself as the receiver. A peer
+//! whose snapshot is too old takes a new snapshot, and responds to a later request.
+//!
+//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *time tick* is
+//! an entry that only advances log time, the timestamp that all nodes share.
+
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
+
+use crate::context::Context;
+use crate::format::reserved_sessions::time_tick;
+use crate::message::peer_message::PeerMessage;
+use crate::replica::Replica;
+use crate::requests::proposals::InternalProposal;
+
+/// Number of consecutive requests that go to the same peer. The first request may only make the
+/// peer take a snapshot.
+const REQUESTS_PER_PEER: usize = 4;
+/// Time without a chunk after which the node requests a snapshot again, as a multiple of the
+/// minimum election timeout.
+const CHUNK_TIMEOUT_FACTOR: u32 = 8;
+
+/// The wait for a snapshot from a peer.
+#[derive(Debug)]
+pub(crate) struct Fetch {
+    /// The minimum index of the snapshot.
+    least: Index,
+    /// The time of the next request.
+    request_at: Time,
+    requests_sent: usize,
+}
+
+impl Fetch {
+    /// Returns whether a chunk of the snapshot at `index` is needed. If so, postpones the next
+    /// request.
+    pub(super) fn accept_chunk(&mut self, index: Index, cx: &Context) -> bool {
+        let is_needed = index >= self.least;
+        if is_needed {
+            self.request_at = cx.now + cx.config.election_timeout_min * CHUNK_TIMEOUT_FACTOR;
+        }
+        is_needed
+    }
+}
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged`
+    /// cannot be used. Call it before [`attach`](Self::attach). The replica must have been created
+    /// with the snapshot mark that its log records.
+    pub fn fetch_state(&mut self, damaged: Index) {
+        let least = damaged.max(self.apply.snapshot).next();
+        self.apply.queue.await_restore(least);
+        self.transfers.fetch = Some(Box::new(Fetch {
+            least,
+            request_at: Time::ZERO,
+            requests_sent: 0,
+        }));
+    }
+
+    /// Adds the condition of a node that waits for its state.
+    pub fn check_state(&self, findings: &mut Findings) {
+        let Some(fetch) = &self.transfers.fetch else {
+            return;
+        };
+        let cause = format!(
+            "it started with a damaged snapshot or with a database that does not fit its log, and serves no requests until another member \
+             has sent it a snapshot of entry {} or later",
+            fetch.least
+        );
+        let remedy = "keep a majority running, including a member with an intact state; if no member has an intact state, restore a backup";
+        findings
+            .conditions
+            .push(Condition::error(ProblemKind::DataDamaged, cause, remedy).subject("state"));
+    }
+
+    /// Requests a snapshot from the next peer, if a request is due.
+    #[cold]
+    pub(crate) fn request_state(&mut self) {
+        let cx = &mut self.cx;
+        let Some(fetch) = self
+            .transfers
+            .fetch
+            .as_mut()
+            .filter(|fetch| cx.now >= fetch.request_at)
+        else {
+            return;
+        };
+        fetch.request_at = cx.now + cx.config.election_timeout_min / 2;
+        if self.log.commit < fetch.least {
+            // An idle cluster has no entry for the snapshot.
+            self.requests
+                .proposals
+                .push_internal(cx.now, InternalProposal::TimeTick, time_tick());
+        }
+        let node = cx.identity.node;
+        let peers: Vec<NodeId> = self
+            .engine
+            .membership()
+            .members()
+            .filter(|peer| *peer != node)
+            .collect();
+        if let Some(position) = (fetch.requests_sent / REQUESTS_PER_PEER).checked_rem(peers.len()) {
+            fetch.requests_sent += 1;
+            cx.send(
+                peers[position],
+                PeerMessage::SnapshotDelegated {
+                    to: node,
+                    least: fetch.least,
+                },
+            );
+        }
+    }
+
+    /// Ends the wait if the received snapshot `mark` can be restored. Call it after the engine has
+    /// seen the snapshot.
+    pub(super) fn end_fetch(&mut self, mark: SnapshotMark) {
+        let index = mark.index;
+        let commit = self.cx.engine_status.commit;
+        let has_ended = self
+            .transfers
+            .fetch
+            .take_if(|fetch| (fetch.least..=commit).contains(&index))
+            .is_some();
+        // An engine ignores a snapshot of entries that it has committed.
+        if has_ended && self.apply.snapshot < index {
+            self.install_snapshot(mark.clone());
+            self.step(Event::SnapshotTaken {
+                mark,
+                keep_from: self.log.compacted.next(),
+            });
+        }
+    }
+}
