@@ -5,12 +5,12 @@
 //! rolling change, so a node may be unable to send the entries of another member.
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::{Engine, Entry, Error, NodeId, Time};
+use quorate_consensus_api::{Entry, Error, NodeId, Time};
 use quorate_mutation::mutated;
 
 use crate::config::{FRAME_OVERHEAD_BYTES, NodeConfig};
+use crate::context::Context;
 use crate::message::peer_message::ForwardRefusal;
-use crate::replica::Replica;
 
 /// Maximum bytes that a frame adds to the body of an entry. The other half of the overhead is for
 /// what the body adds to a command, so the entries of a member with equal limits always fit.
@@ -78,6 +78,45 @@ impl FrameLimit {
         let remedy = format!("restart {owner} with a transport that carries larger frames");
         Condition::warning(ProblemKind::EntryTooLarge, cause, remedy).subject(format!("node {to}"))
     }
+
+    /// Sets the size in bytes of the largest frame that the transport sends.
+    pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
+    /// Records a frame of `bytes` bytes that the transport has refused, and warns once for each
+    /// peer.
+    pub(crate) fn record_refused(&mut self, to: NodeId, bytes: usize, cx: &mut Context) {
+        let now = cx.now;
+        let frame = RefusedFrame { to, bytes, at: now };
+        let refused = &mut self.refused;
+        refused.retain(|earlier| earlier.is_current(now, &cx.config));
+        if let Some(earlier) = refused.iter_mut().find(|earlier| earlier.to == to) {
+            *earlier = frame;
+            return;
+        }
+        refused.push(frame);
+        let Condition { cause, remedy, .. } = self.condition(&frame);
+        let me = cx.identity.node;
+        cx.warn(format!("node {me}: {cause}; {remedy}"));
+    }
+
+    /// Returns the response to a forwarded entry that this leader could not replicate. Returns
+    /// `None` if the entry fits into a frame.
+    pub(crate) fn refusal(&self, entry: &Entry) -> Option<ForwardRefusal> {
+        if mutated("node/forwarded-entry-of-any-size") {
+            return None;
+        }
+        let bytes = entry.body.len() + HEAD_BYTES_MAX;
+        let bytes_max = self.bytes_max;
+        if bytes <= bytes_max {
+            return None;
+        }
+        Some(ForwardRefusal::TooLarge {
+            bytes: bytes as u64,
+            bytes_max: bytes_max as u64,
+        })
+    }
 }
 
 /// Returns the error of a forwarded proposal that needs larger frames than `leader` sends.
@@ -87,47 +126,4 @@ pub(crate) fn too_large_for_leader(leader: NodeId, bytes: u64, bytes_max: u64) -
          {leader}, sends at most {bytes_max}: raise the frame limit of all members, or send less"
     );
     Error::Refused { reason }
-}
-
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Sets the size in bytes of the largest frame that the transport sends.
-    pub const fn set_send_bytes_max(&mut self, bytes_max: usize) {
-        self.frame_limit.bytes_max = bytes_max;
-    }
-
-    /// Reports that the transport refused a frame of `bytes` bytes as too large. The frame forwards
-    /// no proposal.
-    pub fn frame_too_large(&mut self, now: Time, to: NodeId, bytes: usize) {
-        self.cx.now = now;
-        let frame = RefusedFrame { to, bytes, at: now };
-        let refused = &mut self.frame_limit.refused;
-        refused.retain(|earlier| earlier.is_current(now, &self.cx.config));
-        if let Some(earlier) = refused.iter_mut().find(|earlier| earlier.to == to) {
-            *earlier = frame;
-            return;
-        }
-        refused.push(frame);
-        let Condition { cause, remedy, .. } = self.frame_limit.condition(&frame);
-        let me = self.cx.identity.node;
-        self.cx.warn(format!("node {me}: {cause}; {remedy}"));
-    }
-}
-
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Returns the response to a forwarded entry that this leader could not replicate. Returns
-    /// `None` if the entry fits into a frame.
-    pub(super) fn refusal_of_size(&self, entry: &Entry) -> Option<ForwardRefusal> {
-        if mutated("node/forwarded-entry-of-any-size") {
-            return None;
-        }
-        let bytes = entry.body.len() + HEAD_BYTES_MAX;
-        let bytes_max = self.frame_limit.bytes_max;
-        if bytes <= bytes_max {
-            return None;
-        }
-        Some(ForwardRefusal::TooLarge {
-            bytes: bytes as u64,
-            bytes_max: bytes_max as u64,
-        })
-    }
 }

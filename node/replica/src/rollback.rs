@@ -23,14 +23,15 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::health::{Condition, ProblemKind};
 use quorate_consensus_api::{
-    DurableState, Engine, Index, LogTime, Message, NodeId, Role, StartError, StoreId, Time, Wire,
+    DurableState, Engine, Index, LogTime, Membership, Message, NodeId, Role, StartError, StoreId,
+    Time, Wire,
 };
 
 use crate::context::Context;
 use crate::health::Problem;
+use crate::log::LogState;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
-use crate::replica::Replica;
 
 /// A suspicion ends after this number of election timeouts, because the peer may have been replaced
 /// by a release that cannot respond.
@@ -130,48 +131,53 @@ impl RollbackGuard {
             send_states(peer, known.store, &[known.seen], cx);
         }
     }
-}
 
-impl<E: Engine, P, R> Replica<E, P, R> {
     /// Records the state that an outgoing engine message asserts. Sends the history first, if it is
     /// due.
     #[inline]
-    pub(super) fn record_assertion(&mut self, to: NodeId, message: &E::Message) {
-        let Some(history) = &mut self.rollback.history else {
+    pub(crate) fn record_assertion<E: Engine>(
+        &mut self,
+        to: NodeId,
+        message: &E::Message,
+        engine: &E,
+        log: &LogState<E::Message>,
+        cx: &mut Context,
+    ) {
+        let Some(history) = &mut self.history else {
             return;
         };
         if let Some(state) = message.asserts() {
             history.extend(state);
         }
-        let proposes = matches!(self.cx.engine_status.role, Role::Leader | Role::Peer);
-        let is_due = match self.rollback.peers.get(&to) {
+        let proposes = matches!(cx.engine_status.role, Role::Leader | Role::Peer);
+        let is_due = match self.peers.get(&to) {
             // A node that proposes acknowledges no entries, so it repeats its history.
             Some(peer) if peer.has_history => {
-                proposes
-                    && self.cx.now >= peer.report_at
-                    && self.log.durable_commit() > peer.reported_commit
+                proposes && cx.now >= peer.report_at && log.durable_commit() > peer.reported_commit
             }
             _ => true,
         };
         if is_due {
-            self.send_history(to);
+            self.send_history(to, engine, log, cx);
         }
     }
 
     /// Records the state that an incoming engine message asserts. Returns whether the engine may
     /// get the message.
     #[inline]
-    pub(super) fn record_asserted_state(
+    pub(crate) fn record_asserted_state<E: Engine>(
         &mut self,
         from: NodeId,
         store: StoreId,
         message: &E::Message,
+        engine: &E,
+        cx: &mut Context,
     ) -> bool {
-        let now = self.cx.now;
-        let peer = self.peer_with_store(from, store);
+        let now = cx.now;
+        let peer = self.peer_with_store(from, store, engine);
         if now < peer.suspected_until {
             let seen = peer.seen;
-            send_states(from, store, &[seen], &mut self.cx);
+            send_states(from, store, &[seen], cx);
             return false;
         }
         peer.suspected_until = Time::ZERO;
@@ -183,15 +189,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Handles the history that a member sends of its store.
     #[cold]
-    pub(super) fn history_received(&mut self, from: NodeId, store: StoreId, body: Attachment) {
+    pub(crate) fn history_received(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        body: Attachment,
+        engine: &impl Engine,
+        cx: &mut Context,
+    ) {
         let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
-            return self
-                .cx
-                .warn(format!("node {from} sent an invalid history of its disk"));
+            return cx.warn(format!("node {from} sent an invalid history of its disk"));
         };
-        let suspected_until =
-            self.cx.now + self.cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
-        let peer = self.peer_with_store(from, store);
+        let suspected_until = cx.now + cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
+        let peer = self.peer_with_store(from, store, engine);
         let history = History {
             recovered,
             first,
@@ -203,71 +213,90 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         } else {
             peer.suspected_until = suspected_until;
             let seen = peer.seen;
-            send_states(from, store, &[seen], &mut self.cx);
+            send_states(from, store, &[seen], cx);
         }
     }
 
-    /// Handles the highest state that `peer` has seen of `store`. Stops this node if its history
-    /// does not explain that state.
+    /// Handles the highest state that `peer` has seen of `store`. If this node's history does not
+    /// explain that state, returns the cause with which the node must stop.
     #[cold]
-    pub(super) fn seen_state_received(&mut self, peer: NodeId, store: StoreId, body: Attachment) {
+    pub(crate) fn seen_state_received<E: Engine>(
+        &mut self,
+        peer: NodeId,
+        store: StoreId,
+        body: Attachment,
+        engine: &E,
+        log: &mut LogState<E::Message>,
+        cx: &mut Context,
+    ) -> Option<String> {
         // The peer may have seen an earlier disk of this node.
-        if store != self.cx.identity.store || self.stopped.is_some() {
-            return;
+        if store != cx.identity.store {
+            return None;
         }
-        let Some(history) = self.rollback.history else {
-            return;
-        };
+        let history = self.history?;
         let Some([seen]) = decode_states(body.into_bytes()) else {
-            return self.cx.warn(format!(
+            cx.warn(format!(
                 "node {peer} sent an invalid state of this node's disk"
             ));
+            return None;
         };
         if history.explains(seen) {
-            return self.send_history(peer);
+            self.send_history(peer, engine, log, cx);
+            return None;
         }
         // No vote or acknowledgement may be sent from now on.
-        self.cx.frames.clear();
-        self.log.writes.drop_held();
-        self.rollback.witness = Some(peer);
-        self.announce_rollback();
-        self.effects.write(self.cx.origin.rollback_write());
-        self.log.take_writes(&mut self.effects, &mut self.cx.origin);
-        self.out.write = Some(self.log.writes.last_write(self.out.write.take()));
-        self.stop(rollback_cause(
-            self.cx.identity.node,
+        cx.frames.clear();
+        log.writes.drop_held();
+        self.witness = Some(peer);
+        self.announce(engine, log, cx);
+        Some(rollback_cause(
+            cx.identity.node,
             history.recovered,
             peer,
             seen,
-        ));
+        ))
     }
 
-    /// Returns whether the node has stopped because its disk was rolled back.
-    pub const fn is_rolled_back(&self) -> bool {
-        self.rollback.witness.is_some()
+    /// Returns whether a peer has proved that this node's disk was rolled back.
+    pub(crate) const fn is_rolled_back(&self) -> bool {
+        self.witness.is_some()
     }
 
-    /// Sends the history to the peer that has proved the rollback, so that the peer can report the
-    /// rollback while this node is down.
-    pub fn announce_rollback(&mut self) {
-        if let Some(peer) = self.rollback.witness {
-            self.send_history(peer);
+    /// Sends the history to the peer that has proved the rollback, if any.
+    pub(crate) fn announce<E: Engine>(
+        &mut self,
+        engine: &E,
+        log: &LogState<E::Message>,
+        cx: &mut Context,
+    ) {
+        if let Some(peer) = self.witness {
+            self.send_history(peer, engine, log, cx);
         }
     }
 
     /// Returns whether the member `node` has not explained its seen state within an election timeout.
-    pub(super) fn is_peer_rolled_back(&self, node: NodeId) -> bool {
-        let remaining_max = self.cx.config.election_timeout_max * (SUSPICION_TIMEOUTS - 1);
-        self.rollback.peers.get(&node).is_some_and(|peer| {
+    pub(crate) fn is_peer_rolled_back(
+        &self,
+        node: NodeId,
+        effective: &Membership,
+        cx: &Context,
+    ) -> bool {
+        let remaining_max = cx.config.election_timeout_max * (SUSPICION_TIMEOUTS - 1);
+        self.peers.get(&node).is_some_and(|peer| {
             peer.suspected_until != Time::ZERO
-                && peer.suspected_until <= self.cx.now + remaining_max
-                && self.engine.membership().store(node) == Some(peer.store)
+                && peer.suspected_until <= cx.now + remaining_max
+                && effective.store(node) == Some(peer.store)
         })
     }
 
     /// Returns a problem for each member whose disk was rolled back.
-    pub(crate) fn rollback_problems(&self, wall: LogTime) -> Vec<Problem> {
-        let witness = self.cx.identity.node;
+    pub(crate) fn problems(
+        &self,
+        wall: LogTime,
+        effective: &Membership,
+        cx: &Context,
+    ) -> Vec<Problem> {
+        let witness = cx.identity.node;
         let problem = |node| {
             let cause = format!(
                 "the disk of node {node} was rolled back: node {witness} has seen a later state of that disk"
@@ -276,36 +305,42 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 Condition::warning(ProblemKind::StoreRefused, cause, rollback_remedy(node));
             Problem::new(Some(node), condition, wall)
         };
-        let peers = self.rollback.peers.keys().copied();
+        let peers = self.peers.keys().copied();
         peers
-            .filter(|node| self.is_peer_rolled_back(*node))
+            .filter(|node| self.is_peer_rolled_back(*node, effective, cx))
             .map(problem)
             .collect()
     }
 
     /// Sends this node's history to `to`, after extending it to the durable commit index.
     #[cold]
-    fn send_history(&mut self, to: NodeId) {
-        let Some(history) = &mut self.rollback.history else {
+    fn send_history<E: Engine>(
+        &mut self,
+        to: NodeId,
+        engine: &E,
+        log: &LogState<E::Message>,
+        cx: &mut Context,
+    ) {
+        let Some(history) = &mut self.history else {
             return;
         };
         // Entries that are committed and durable are never truncated.
-        let commit = self.log.durable_commit();
+        let commit = log.durable_commit();
         history.extend(DurableState::new(
             history.recovered.max(history.last).generation,
             commit,
         ));
         let states = [history.recovered, history.first, history.last];
-        send_states(to, self.cx.identity.store, &states, &mut self.cx);
+        send_states(to, cx.identity.store, &states, cx);
         // A host has too many groups to add a message for each heartbeat.
-        let timing = self.cx.config.timing();
-        let report_at = self.cx.now
-            + if self.cx.is_hosted {
+        let timing = cx.config.timing();
+        let report_at = cx.now
+            + if cx.is_hosted {
                 timing.election_timeout_min
             } else {
                 timing.heartbeat
             };
-        let peer = self.rollback_peer(to);
+        let peer = self.peer(to, engine);
         peer.has_history = true;
         peer.reported_commit = commit;
         peer.report_at = report_at;
@@ -314,8 +349,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the record of `node`, and resets it if the node sends from another store than
     /// before.
     #[inline]
-    fn peer_with_store(&mut self, node: NodeId, store: StoreId) -> &mut ObservedPeer {
-        let peer = self.rollback_peer(node);
+    fn peer_with_store(
+        &mut self,
+        node: NodeId,
+        store: StoreId,
+        engine: &impl Engine,
+    ) -> &mut ObservedPeer {
+        let peer = self.peer(node, engine);
         if peer.store != store {
             peer.store = store;
             peer.seen = DurableState::default();
@@ -327,10 +367,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the record of `node`. Before it creates a record, it drops the records of former
     /// members.
     #[inline]
-    fn rollback_peer(&mut self, node: NodeId) -> &mut ObservedPeer {
-        let peers = &mut self.rollback.peers;
+    fn peer(&mut self, node: NodeId, engine: &impl Engine) -> &mut ObservedPeer {
+        let peers = &mut self.peers;
         if !peers.contains_key(&node) {
-            let members = self.engine.membership();
+            let members = engine.membership();
             peers.retain(|peer, _| members.contains(*peer));
         }
         peers.entry(node).or_default()
@@ -381,7 +421,7 @@ fn rollback_cause(
 }
 
 /// Returns the error for a start on a disk that records its rollback.
-pub(super) fn rollback_error(node: NodeId) -> StartError {
+pub(crate) fn rollback_error(node: NodeId) -> StartError {
     let finding = format!(
         "the disk of node {node} was rolled back, or is an outdated copy, as an earlier run has found"
     );

@@ -1,26 +1,19 @@
-//! The methods of [`Replica`] that dispatch committed entries to the state machine, and compact the
-//! log after a snapshot.
-//!
-//! An entry is *dispatched* once it is passed to the state machine. A snapshot's *mark* names its
-//! last entry, and the membership as of that entry. The *agreed version* is the version that all
-//! members support, as the log records it. *Log time* is the timestamp of entries, which is equal
-//! on all nodes.
+//! Dispatches committed entries to the state machine, and compacts the log after a snapshot.
 
 use std::ops::Range;
 
-use quorate_consensus_api::{
-    Engine, Entry, EntryKind, Error, Event, Index, LogTime, Membership, SnapshotMark, StorageError,
-    Time,
-};
+use quorate_consensus_api::{Engine, Entry, Error, Event, Index, Membership, SnapshotMark, Time};
 
 use crate::apply::Apply;
 use crate::apply::apply_queue::SECOND_ENTRY;
 use crate::apply::retention::NO_INDEX;
 use crate::apply::schedule::Rank;
-use crate::cluster_version::ClusterVersion;
-use crate::context::outputs::{ApplyWork, Load, LoadPurpose};
-use crate::format::agreement::Agreement;
-use crate::replica::Replica;
+use crate::apply::snapshot_stall::Moment;
+use crate::context::Context;
+use crate::log::LogState;
+use crate::log_time::LogClock;
+use crate::read_level::ReadLevel;
+use crate::requests::freshness::Freshness;
 
 /// The place of the applied entries from a given index on.
 #[derive(Debug)]
@@ -33,257 +26,276 @@ pub enum AppliedEntries {
     InLog(Range<Index>),
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Dispatches committed entries to the state machine, within the byte budgets. An entry must be
-    /// durable on this node, unless `apply_ahead_bytes_max` allows running ahead.
-    pub(crate) fn apply_committed(&mut self) {
-        if self.apply.repairs.has_work() {
-            self.advance_repairs();
+/// The next committed entry for the state machine.
+#[derive(Debug)]
+pub(crate) enum NextEntry {
+    Ready(Entry),
+    /// The entry is being read from the log.
+    Loading,
+    /// No entry may be dispatched now.
+    Unavailable,
+}
+
+impl Apply {
+    /// Returns the next entry to dispatch, within the byte budgets. The entry must be at most
+    /// `durable`, unless `apply_ahead_bytes_max` allows running ahead.
+    #[inline]
+    pub(crate) fn next_entry<M>(
+        &mut self,
+        durable: Index,
+        log: &LogState<M>,
+        cx: &mut Context,
+    ) -> NextEntry {
+        let next = self.queue.next();
+        if next > log.commit() || !self.queue.has_capacity() {
+            return NextEntry::Unavailable;
         }
-        if self.transfers.fetch.is_some() {
-            return self.request_state();
+        let is_ahead = next > durable;
+        if is_ahead && !self.queue.may_run_ahead() {
+            return NextEntry::Unavailable;
         }
-        let durable = self.log.durable_commit();
-        self.apply.queue.mark_durable_upto(durable);
-        while self.apply.queue.next() <= self.log.commit && self.apply.queue.has_capacity() {
-            let next = self.apply.queue.next();
-            let is_ahead = next > durable;
-            if is_ahead && !self.apply.queue.may_run_ahead() {
-                break;
-            }
-            let entry = self
-                .apply
-                .queue
-                .take_loaded()
-                .or_else(|| self.log.cache.get(next).cloned());
-            let Some(entry) = entry else {
-                if is_ahead {
-                    break;
-                }
-                return self
-                    .apply
-                    .queue
-                    .read_upto(durable, self.log.blocks.epoch(), &mut self.cx);
-            };
-            if next == Index(1)
-                && let Err(cause) = self.members.before_log.check(&self.cx)
-            {
-                return self.stop(cause);
-            }
-            // A replay has no turns, because a persistent state may be ahead of its entries.
-            let rank = Rank::among(self.engine.membership().voters(), self.cx.identity.node)
-                .filter(|_| next > self.apply.recovered);
-            self.apply.queue.dispatch(entry.record_len(), durable, rank);
-            self.apply.history.times.record(next, entry.time);
-            if let Some(members) = membership_in(&entry) {
-                self.members
-                    .record_membership(self.cx.now, entry.index, members);
-            }
-            if !self.members.is_steady() {
-                self.members.removal.record_committed(self.cx.now, next);
-            }
-            self.log_clock.observe_entry(self.cx.now, &entry);
-            if let Some(Agreement {
-                version,
-                cluster_id,
-            }) = Agreement::in_entry(&entry)
-            {
-                if let Some(id) = cluster_id {
-                    self.cluster_id_committed(id);
-                }
-                self.version_agreed(version);
-            }
-            let tickets = self.requests.proposals.take(self.cx.now, entry.proposal);
-            self.out.apply.push(ApplyWork::Entry { entry, tickets });
-        }
-        self.requests
-            .mark_dispatched_before(self.apply.queue.next());
-        // A node that waits to be added does not know the membership that a snapshot has to record.
-        let is_due =
-            self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
-        // A damaged snapshot is never replaced at its own index.
-        let is_due = is_due
-            && !self
-                .apply
-                .repairs
-                .is_damaged(self.apply.queue.next().prev());
-        let is_early = is_due && self.apply.queue.schedule().is_due_early();
-        // A snapshot must not contain entries that are not durable in this node's log.
-        if is_due
-            && self.apply.queue.next() <= durable.next()
-            && self.apply.queue.begin_snapshot_if_due()
+        match self
+            .queue
+            .take_loaded()
+            .or_else(|| log.cache.get(next).cloned())
         {
-            self.apply.snapshot_times.snapshot_start = Some(self.moment());
-            self.apply.is_snapshot_early = is_early;
-            self.out.apply.push(ApplyWork::Snapshot);
+            Some(entry) => NextEntry::Ready(entry),
+            None if is_ahead => NextEntry::Unavailable,
+            None => {
+                self.queue.read_upto(durable, log.blocks.epoch(), cx);
+                NextEntry::Loading
+            }
+        }
+    }
+
+    /// Records that the result of [`next_entry`](Self::next_entry) is dispatched.
+    #[inline]
+    pub(crate) fn dispatch(
+        &mut self,
+        entry: &Entry,
+        durable: Index,
+        effective: &Membership,
+        cx: &Context,
+    ) {
+        let next = self.queue.next();
+        // A replay has no turns, because a persistent state may be ahead of its entries.
+        let rank =
+            Rank::among(effective.voters(), cx.identity.node).filter(|_| next > self.recovered);
+        self.queue.dispatch(entry.record_len(), durable, rank);
+        self.history.times.record(next, entry.time);
+    }
+
+    /// Returns whether the state machine has to take a snapshot now, and records its start.
+    #[inline]
+    pub(crate) fn begin_snapshot_if_due<M>(
+        &mut self,
+        durable: Index,
+        engine: &impl Engine,
+        log: &LogState<M>,
+        cx: &Context,
+    ) -> bool {
+        // A node that waits to be added does not know the membership that a snapshot has to record.
+        let is_due = self.queue.is_snapshot_due() && !engine.membership().voters().is_empty();
+        // A damaged snapshot is never replaced at its own index.
+        let is_due = is_due && !self.repairs.is_damaged(self.queue.next().prev());
+        let is_early = is_due && self.queue.schedule().is_due_early();
+        // A snapshot must not contain entries that are not durable in this node's log.
+        if is_due && self.queue.next() <= durable.next() && self.queue.begin_snapshot_if_due() {
+            self.snapshot_times.snapshot_start = Some(Moment::of(log, cx));
+            self.is_snapshot_early = is_early;
+            return true;
+        }
+        false
+    }
+
+    /// Returns whether this node has a leader, and committed entries wait because the state machine
+    /// has a backlog.
+    pub(crate) fn is_behind(&self, commit: Index, cx: &Context) -> bool {
+        let queue = &self.queue;
+        cx.engine_status.leader.is_some() && queue.next() <= commit && !queue.has_capacity()
+    }
+
+    /// Returns whether all committed entries are applied, and no snapshot is due or in progress.
+    pub(crate) fn has_applied_all(&self, commit: Index) -> bool {
+        self.queue.is_idle()
+            && self.queue.applied() == commit
+            && self.waiters.is_empty()
+            && !self.repairs.is_pending()
+    }
+
+    /// Returns whether a node that waits for a snapshot accepts a read at `level`.
+    #[cold]
+    pub(crate) fn admits_while_lagging(
+        &self,
+        now: Time,
+        level: ReadLevel,
+        freshness: &Freshness,
+    ) -> bool {
+        match level {
+            // The caller of such a read wants this node's state, and would not ask another member.
+            ReadLevel::AtLeast(Index::ZERO) => true,
+            _ if self.queue.is_restoring() => false,
+            // The old state remains readable during a transfer.
+            ReadLevel::AtLeast(index) => index <= self.queue.applied(),
+            ReadLevel::Stale { max_lag } => {
+                let age = freshness.age(now);
+                age.is_some_and(|age| age <= max_lag)
+            }
+            ReadLevel::Linearizable | ReadLevel::Lease => false,
         }
     }
 
     /// Returns the applied entries from `first` on, for a change stream. Cached entries are
     /// returned up to about `bytes_max` bytes.
-    pub fn applied_entries(&self, first: Index, bytes_max: usize) -> AppliedEntries {
-        if first <= self.log.compacted {
-            return AppliedEntries::Compacted(self.log.compacted);
+    pub(crate) fn applied_entries<M>(
+        &self,
+        first: Index,
+        bytes_max: usize,
+        log: &LogState<M>,
+    ) -> AppliedEntries {
+        if first <= log.compacted() {
+            return AppliedEntries::Compacted(log.compacted());
         }
-        let last = self.apply.queue.applied().min(self.log.commit);
+        let last = self.queue.applied().min(log.commit());
         let mut cached = Vec::new();
         let mut bytes = 0;
         let mut next = first;
         while next <= last
             && bytes < bytes_max
-            && let Some(entry) = self.log.cache.get(next)
+            && let Some(entry) = log.cache.get(next)
         {
             cached.push(entry.clone());
             bytes += entry.record_len();
             next = next.next();
         }
-        let durable = last.min(self.log.durable_commit());
+        let durable = last.min(log.durable_commit());
         if cached.is_empty() && first <= durable {
             return AppliedEntries::InLog(first..durable.next());
         }
         AppliedEntries::Cached(cached)
     }
 
-    /// Returns the last compacted index.
-    pub const fn compacted_index(&self) -> Index {
-        self.log.compacted
-    }
-
     /// Returns whether the stagger made the last snapshot begin before the end of its interval.
-    pub const fn is_snapshot_early(&self) -> bool {
-        self.apply.is_snapshot_early
+    pub(crate) const fn is_snapshot_early(&self) -> bool {
+        self.is_snapshot_early
     }
 
-    /// Reports the size in bytes of the newest snapshot, which
-    /// [`NodeConfig::snapshot_interval_grows`](crate::NodeConfig) depends on.
-    pub fn set_snapshot_bytes(&mut self, bytes: u64) {
-        self.apply.queue.set_snapshot_bytes(bytes);
-    }
-
-    /// Reports the result of an [`Action::Load`](crate::Action::Load).
-    pub fn loaded(&mut self, now: Time, load: &Load, entries: Result<Vec<Entry>, StorageError>) {
-        self.cx.now = now;
-        if self.apply.history.is_measuring(load) {
-            return self.measure(entries);
+    /// Stores the entries that were read from `first` on. Fails with the cause of a stop if the log
+    /// lacks the next entry.
+    pub(crate) fn store_loaded(&mut self, first: Index, entries: Vec<Entry>) -> Result<(), String> {
+        if first == self.queue.next() && entries.first().is_none_or(|entry| entry.index != first) {
+            return Err(format!("the log lacks entry {first}, which is committed"));
         }
-        let entries = match entries {
-            Ok(entries) => entries,
-            Err(error) => return self.load_failed(load, &error),
+        self.queue.store_loaded(first, entries);
+        Ok(())
+    }
+
+    /// Withholds entry 1 from new members if the cluster was bootstrapped without an origin, and so
+    /// may have an initial state. A snapshot is possible once the entries up to `applied` are
+    /// dispatched.
+    pub(crate) fn guard_first_entry<M>(
+        &mut self,
+        applied: Index,
+        effective: &Membership,
+        log: &LogState<M>,
+        cx: &Context,
+    ) {
+        let has_initial_digest = cx
+            .origin
+            .get()
+            .is_some_and(|origin| origin.initial.is_some());
+        let has_joined =
+            effective.members().next().is_some() || cx.engine_status.last > Index::ZERO;
+        if !has_initial_digest && has_joined && log.compacted() == Index::ZERO {
+            self.queue.guard_first_entry(applied);
+        }
+    }
+
+    /// Records that the snapshot of the initial state is durable, and ends at `index`.
+    pub(crate) fn begin_after(&mut self, index: Index) {
+        self.queue.mark_applied_upto(index);
+        self.queue.skip_to(index);
+        self.snapshot = index;
+    }
+
+    /// Records that the state machine begins to restore a peer's snapshot, which ends at `index`.
+    pub(crate) fn begin_restore<M>(&mut self, index: Index, log: &LogState<M>, cx: &Context) {
+        self.snapshot = self.snapshot.max(index);
+        self.queue.skip_to(index);
+        self.snapshot_times.restore_start = Some(Moment::of(log, cx));
+    }
+
+    /// Records that the snapshot in progress has succeeded or failed.
+    pub(crate) fn end_snapshot(&mut self, has_succeeded: bool, cx: &mut Context) {
+        self.queue.end_snapshot();
+        self.snapshot_times
+            .end_snapshot(cx.now, has_succeeded, &cx.config);
+        self.repairs.end_snapshot(cx.now, !has_succeeded);
+        cx.warnings.clear_snapshot_failure();
+    }
+
+    /// Records a durable snapshot that ends at `index`.
+    pub(crate) fn record_snapshot(&mut self, index: Index) {
+        self.snapshot = self.snapshot.max(index);
+    }
+
+    /// Returns the last index of the newest snapshot.
+    pub(crate) const fn snapshot(&self) -> Index {
+        self.snapshot
+    }
+
+    /// Warns of a failed snapshot, and fails the requests that wait for it.
+    pub(crate) fn snapshot_failed(&mut self, cause: &str, cx: &mut Context) {
+        cx.warnings.now = cx.now;
+        cx.warnings
+            .warn_of_snapshot_failure(cx.identity.node, cause);
+        let error = Error::Refused {
+            reason: format!("a snapshot could not be taken: {cause}"),
         };
-        match load.purpose {
-            LoadPurpose::Peer(to) => {
-                self.log.blocks.store_loaded(to, load.epoch, entries);
-                self.step(Event::Loaded { to });
-            }
-            LoadPurpose::Apply => {
-                let first = load.range.start;
-                if first == self.apply.queue.next()
-                    && entries.first().is_none_or(|entry| entry.index != first)
-                {
-                    return self.stop(format!("the log lacks entry {first}, which is committed"));
-                }
-                self.apply.queue.store_loaded(first, entries);
-            }
-        }
+        self.fail_snapshot_waiters(&error, cx);
     }
 
-    /// Reports that the state machine has applied all entries up to `index`.
-    pub fn applied(&mut self, index: Index) {
-        self.apply.queue.mark_applied_upto(index);
-    }
-
-    /// Reports the agreed version in the snapshot that the state machine was restored from.
-    /// Agreement entries need no report.
-    pub fn version_agreed(&mut self, version: ClusterVersion) {
-        self.members.versions.agree(version);
-        self.store_origin();
-    }
-
-    /// Reports that an entry or a snapshot has the log time `time`.
-    pub fn log_time_passes(&mut self, now: Time, time: LogTime) {
-        self.log_clock.observe(now, time);
-    }
-
-    /// Requests a snapshot of all entries dispatched so far. An existing snapshot is enough if it
-    /// covers them. `ticket` is returned in
-    /// [`Action::AnswerSnapshot`](crate::Action::AnswerSnapshot).
-    pub fn take_snapshot(&mut self, ticket: u64) {
-        let is_member =
-            self.members.bootstrap.is_none() && !self.engine.membership().voters().is_empty();
-        self.apply.take_snapshot(ticket, is_member, &mut self.cx);
-    }
-
-    /// Reports that the snapshot requested by [`ApplyWork::Snapshot`] is durable, or has failed.
-    pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
-        self.cx.now = now;
-        self.apply.queue.end_snapshot();
-        self.apply
-            .snapshot_times
-            .end_snapshot(now, mark.is_ok(), &self.cx.config);
-        self.apply.repairs.end_snapshot(now, mark.is_err());
-        self.cx.warnings.clear_snapshot_failure();
-        if self.is_saving_initial_state() {
-            return self.initial_state_saved(mark.map(|mark| mark.index));
-        }
-        match mark {
-            Ok(mark) => {
-                self.apply.snapshot = self.apply.snapshot.max(mark.index);
-                if mark.index <= self.cx.engine_status.commit {
-                    self.trim_log(Some(mark));
-                }
-            }
-            Err(cause) => {
-                self.cx.warnings.now = now;
-                self.cx
-                    .warnings
-                    .warn_of_snapshot_failure(self.cx.identity.node, &cause);
-                let error = Error::Refused {
-                    reason: format!("a snapshot could not be taken: {cause}"),
-                };
-                self.apply.fail_snapshot_waiters(&error, &mut self.cx);
-            }
-        }
-    }
-
-    /// Requests a snapshot and a compaction, because a host's shared log needs the space.
-    /// `keep_bytes` does not apply to that compaction.
-    pub fn request_compaction(&mut self) {
-        let apply = &mut self.apply;
+    /// Schedules a compaction that ignores `keep_bytes`, after a snapshot if that frees more.
+    pub(crate) fn request_compaction(&mut self) {
         let is_retained =
-            apply.retention.retained_behind.is_some() || apply.history.held_behind.is_some();
-        if is_retained && apply.queue.is_compaction_current(apply.snapshot) {
+            self.retention.retained_behind.is_some() || self.history.held_behind.is_some();
+        if is_retained && self.queue.is_compaction_current(self.snapshot) {
             // Another snapshot of the same state would free nothing.
             self.compact_again();
         } else {
-            apply.queue.want_compaction();
+            self.queue.want_compaction();
         }
     }
 
-    /// Compacts the log behind the snapshot `new`, but retains the entries that other members need.
-    /// With `None`, compacts behind the previous snapshot once no member needs its entries.
+    /// Returns the event that compacts the log behind the snapshot `new`, but retains the entries
+    /// that other members need. With `None`, compacts behind the previous snapshot once no member
+    /// needs its entries.
     #[cold]
-    pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
-        let retention = &mut self.apply.retention;
+    pub(crate) fn trim_log<M>(
+        &mut self,
+        new: Option<SnapshotMark>,
+        needed_by_transfers: Index,
+        log: &LogState<M>,
+        log_clock: &LogClock,
+        cx: &mut Context,
+    ) -> Option<Event<'static, M>> {
+        let retention = &mut self.retention;
         // On a full disk, freeing space has priority.
-        let needed = if self.log.disk_space.is_full() {
+        let needed = if log.disk_space.is_full() {
             NO_INDEX
         } else {
-            retention
-                .lowest_needed(self.cx.now)
-                .min(self.transfers.needed())
+            retention.lowest_needed(cx.now).min(needed_by_transfers)
         };
         let is_free = |mark: &mut SnapshotMark| needed > mark.index;
-        let Some(mark) = new.or_else(|| retention.retained_behind.take_if(is_free)) else {
-            return;
-        };
-        let mut history_from = self.history_from();
-        let Apply {
+        let mark = new.or_else(|| retention.retained_behind.take_if(is_free))?;
+        let mut history_from = self.history_from(log, log_clock, cx);
+        let Self {
             queue,
             retention,
             repairs,
             history,
             ..
-        } = &mut self.apply;
+        } = self;
         if queue.lacks_first_snapshot() {
             history_from = history_from.max(SECOND_ENTRY);
         }
@@ -291,14 +303,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let keep_from = usual.min(history_from).max(repairs.keep_from_min());
         history.held_behind = (history_from < usual).then(|| mark.clone());
         retention.retained_behind = (needed <= mark.index).then(|| mark.clone());
-        self.step(Event::SnapshotTaken { mark, keep_from });
+        Some(Event::SnapshotTaken { mark, keep_from })
     }
-}
 
-/// Returns the membership that `entry` holds, or `None` for another kind of entry.
-fn membership_in(entry: &Entry) -> Option<Membership> {
-    if entry.kind != EntryKind::Membership {
-        return None;
+    /// Returns whether the log retains entries behind the snapshot that it may free later.
+    pub(crate) const fn is_trim_pending(&self) -> bool {
+        self.retention.retained_behind.is_some()
     }
-    Membership::decode(&entry.body).ok()
 }

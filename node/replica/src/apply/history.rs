@@ -8,17 +8,17 @@
 //! A snapshot's *mark* names its last entry, and the membership as of that entry. *Log time* is the
 //! timestamp of entries, which is equal on all nodes.
 
-use quorate_consensus_api::{
-    Engine, Entry, Index, LogSummary, LogTime, SnapshotMark, StorageError,
-};
+use quorate_consensus_api::{Entry, Index, LogSummary, LogTime, SnapshotMark, StorageError};
 
+use crate::apply::Apply;
 use crate::apply::log_offsets::LogOffsets;
 use crate::apply::log_times::LogTimes;
 use crate::apply::retention::NO_INDEX;
 use crate::config::NodeConfig;
 use crate::context::Context;
 use crate::context::outputs::{Action, Load, LoadPurpose};
-use crate::replica::Replica;
+use crate::log::LogState;
+use crate::log_time::LogClock;
 
 /// Bytes of entries that a measurement reads at once.
 const READ_BYTES: usize = 1 << 20;
@@ -134,28 +134,42 @@ impl EarlierEntries {
     }
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
+impl Apply {
+    /// Returns whether `load` belongs to the measurement.
+    pub(crate) fn is_measuring(&self, load: &Load) -> bool {
+        self.history.is_measuring(load)
+    }
+
     /// Returns the first index that `keep_duration` retains, or that `keep_bytes` retains of the
     /// entries from before the start.
-    pub(super) fn history_from(&mut self) -> Index {
-        let history = &mut self.apply.history;
-        let lacks_space = history.is_disk_low || self.log.disk_space.is_full();
-        let now = if lacks_space || self.cx.config.keep_duration.is_zero() {
+    pub(super) fn history_from<M>(
+        &mut self,
+        log: &LogState<M>,
+        log_clock: &LogClock,
+        cx: &mut Context,
+    ) -> Index {
+        let history = &mut self.history;
+        let lacks_space = history.is_disk_low || log.disk_space.is_full();
+        let now = if lacks_space || cx.config.keep_duration.is_zero() {
             None
         } else {
-            let log_time = self.log_clock.log_time(self.cx.now).unwrap_or_default();
+            let log_time = log_clock.log_time(cx.now).unwrap_or_default();
             Some(log_time.max(history.times.newest()))
         };
-        let earlier_bytes = self.apply.queue.bytes_to_keep_before_start();
-        history.keep_from(earlier_bytes, now, self.log.compacted, &mut self.cx)
+        let earlier_bytes = self.queue.bytes_to_keep_before_start();
+        history.keep_from(earlier_bytes, now, log.compacted(), cx)
     }
 
     /// Measures the entries that a read has returned, and continues the measurement. After an
     /// error, the next snapshot continues it.
     #[cold]
-    pub(super) fn measure(&mut self, entries: Result<Vec<Entry>, StorageError>) {
-        let History { start, earlier, .. } = &mut self.apply.history;
-        let compacted = self.log.compacted;
+    pub(crate) fn measure(
+        &mut self,
+        entries: Result<Vec<Entry>, StorageError>,
+        compacted: Index,
+        cx: &mut Context,
+    ) {
+        let History { start, earlier, .. } = &mut self.history;
         let Some(earlier) = earlier.as_mut().filter(|_| compacted < *start) else {
             return self.compact_again();
         };
@@ -163,7 +177,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let entries = match entries {
             Ok(entries) => entries,
             Err(error) => {
-                return self.cx.warn(format!(
+                return cx.warn(format!(
                     "the log retains old entries, because it cannot read their sizes: {error}"
                 ));
             }
@@ -175,25 +189,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             earlier.next = start.next();
             self.compact_again();
         } else {
-            earlier.read_upto(*start, compacted, &mut self.cx);
+            earlier.read_upto(*start, compacted, cx);
         }
     }
 
     /// Records whether a health check has found the log's disk nearly full.
-    pub(crate) fn set_disk_low(&mut self, is_low: bool) {
-        let was_low = std::mem::replace(&mut self.apply.history.is_disk_low, is_low);
+    pub(crate) fn set_disk_low(&mut self, is_low: bool, cx: &mut Context) {
+        let was_low = std::mem::replace(&mut self.history.is_disk_low, is_low);
         if is_low && !was_low {
-            self.free_history();
+            self.free_history(cx);
         }
     }
 
     /// Frees the entries that only `keep_duration` retains, because the disk lacks space.
     #[cold]
-    pub(crate) fn free_history(&mut self) {
-        if self.apply.history.held_behind.is_some() && !self.cx.config.keep_duration.is_zero() {
-            self.cx.warn(
-                "the disk is nearly full, so the log ignores keep_duration; free space or enlarge the disk"
-                    .to_owned(),
+    pub(crate) fn free_history(&mut self, cx: &mut Context) {
+        if self.history.held_behind.is_some() && !cx.config.keep_duration.is_zero() {
+            cx.warn(
+                "the disk is nearly full, so the log ignores keep_duration; free space or enlarge the disk".to_owned(),
             );
             self.compact_again();
         }
@@ -201,8 +214,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Schedules another compaction behind the newest snapshot.
     pub(super) fn compact_again(&mut self) {
-        if let Some(mark) = self.apply.history.held_behind.take() {
-            self.apply.retention.retained_behind = Some(mark);
+        if let Some(mark) = self.history.held_behind.take() {
+            self.retention.retained_behind = Some(mark);
         }
     }
 }

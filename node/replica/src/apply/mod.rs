@@ -29,14 +29,14 @@ use crate::config::NodeConfig;
 pub(crate) struct Apply {
     pub(crate) queue: ApplyQueue,
     /// The last index of the newest snapshot.
-    pub(crate) snapshot: Index,
+    snapshot: Index,
     pub(crate) snapshot_times: SnapshotTimes,
     /// Whether the stagger made the last snapshot begin before the end of its interval.
     is_snapshot_early: bool,
     /// The last index of the log at startup.
     recovered: Index,
     /// The callers that wait for a snapshot.
-    pub(crate) waiters: SnapshotWaiters,
+    waiters: SnapshotWaiters,
     /// The snapshots that replace damaged data or follow a failed snapshot.
     pub(crate) repairs: Repairs,
     /// The entries that lagging members still need.

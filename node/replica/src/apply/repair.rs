@@ -10,13 +10,14 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::{Engine, Index, Repair, StorageError, Time};
+use quorate_consensus_api::{Index, Repair, StorageError, Time};
 use quorate_retry::Backoff;
 
+use crate::apply::Apply;
+use crate::context::Context;
 use crate::context::outputs::{Load, LoadPurpose};
-use crate::format::reserved_sessions::time_tick;
-use crate::replica::Replica;
-use crate::requests::proposals::InternalProposal;
+use crate::log::LogState;
+use crate::requests::Requests;
 
 /// Backoff after a failed snapshot.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(160));
@@ -45,7 +46,7 @@ impl Repairs {
         self.needed != Repair::default() || self.is_wanted_by_peer
     }
 
-    /// Returns whether [`Replica::advance_repairs`] may have work.
+    /// Returns whether [`Apply::advance_repairs`] may have work.
     #[inline]
     pub(crate) fn has_work(&self) -> bool {
         self.failures > 0 || self.is_pending() || !self.failed_loads.is_empty()
@@ -83,88 +84,86 @@ impl Repairs {
             self.retry_at = now + SNAPSHOT_INTERVAL_MIN;
         }
     }
+
+    /// Records the work that the storage needs.
+    #[inline]
+    pub(crate) fn set_needed(&mut self, repair: Repair, cx: &mut Context) {
+        if repair != self.needed {
+            self.change_needed(repair, cx);
+        }
+    }
+
+    #[cold]
+    fn change_needed(&mut self, repair: Repair, cx: &mut Context) {
+        self.needed = repair;
+        if repair == Repair::default() {
+            cx.warn("damaged data was replaced with a new snapshot; check the disk".to_owned());
+        }
+    }
+
+    /// Handles a failed read of the log. Fails with the cause of a stop, unless the read is for a
+    /// peer and a compaction removes the damaged entries.
+    #[cold]
+    pub(crate) fn load_failed(
+        &mut self,
+        load: &Load,
+        error: &StorageError,
+        compacted: Index,
+    ) -> Result<(), String> {
+        let first = load.range.start;
+        let was_repaired = first <= compacted && matches!(error, StorageError::Corrupt { .. });
+        if matches!(load.purpose, LoadPurpose::Peer(_))
+            && (first <= self.needed.compact_upto || was_repaired)
+        {
+            self.failed_loads.push(load.clone());
+            Ok(())
+        } else {
+            Err(format!("the log cannot be read: {error}"))
+        }
+    }
+
+    /// Removes and returns the failed reads whose damaged entries are compacted.
+    pub(crate) fn take_ended_loads(&mut self) -> Vec<Load> {
+        let upto = self.needed.compact_upto;
+        self.failed_loads
+            .extract_if(.., |load| load.range.start > upto)
+            .collect()
+    }
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Reports the work that the storage needs. See
-    /// [`LogStorage::needed_repair`](quorate_consensus_api::LogStorage::needed_repair).
-    #[inline]
-    pub fn set_needed_repair(&mut self, repair: Repair) {
-        if repair != self.apply.repairs.needed {
-            self.change_needed_repair(repair);
-        }
-    }
-
-    #[cold]
-    fn change_needed_repair(&mut self, repair: Repair) {
-        self.apply.repairs.needed = repair;
-        if repair == Repair::default() {
-            self.cx
-                .warn("damaged data was replaced with a new snapshot; check the disk".to_owned());
-        }
-    }
-
-    /// Handles a failed read of the log. Stops the node, unless the read is for a peer and a
-    /// compaction removes the damaged entries.
-    #[cold]
-    pub(super) fn load_failed(&mut self, load: &Load, error: &StorageError) {
-        let repairs = &mut self.apply.repairs;
-        let first = load.range.start;
-        let was_repaired =
-            first <= self.log.compacted && matches!(error, StorageError::Corrupt { .. });
-        if matches!(load.purpose, LoadPurpose::Peer(_))
-            && (first <= repairs.needed.compact_upto || was_repaired)
-        {
-            repairs.failed_loads.push(load.clone());
-        } else {
-            self.stop(format!("the log cannot be read: {error}"));
-        }
-    }
-
+impl Apply {
     /// Makes a snapshot due if a repair, a peer or an earlier failure needs it. Proposes an entry
     /// if a repair needs a higher index.
     #[cold]
-    pub(super) fn advance_repairs(&mut self) {
-        let now = self.cx.now;
-        let Repairs {
-            needed,
-            failed_loads,
-            ..
-        } = &mut self.apply.repairs;
-        let ended: Vec<Load> = failed_loads
-            .extract_if(.., |load| load.range.start > needed.compact_upto)
-            .collect();
-        for load in ended {
-            self.loaded(now, &load, Ok(Vec::new()));
-        }
-        let apply = &mut self.apply;
+    pub(crate) fn advance_repairs<M, P, R>(
+        &mut self,
+        log: &LogState<M>,
+        requests: &mut Requests<P, R>,
+        cx: &Context,
+    ) {
+        let now = cx.now;
         let Repairs {
             needed,
             is_wanted_by_peer,
             failures,
             retry_at,
             ..
-        } = apply.repairs;
+        } = self.repairs;
         if now < retry_at {
             return;
         }
-        let dispatched = apply.queue.next().prev();
+        let dispatched = self.queue.next().prev();
         let replaces = needed
             .damaged_snapshot
-            .filter(|damaged| *damaged >= apply.snapshot);
-        if replaces.is_some_and(|damaged| self.log.commit <= damaged) {
-            apply.repairs.retry_at = now + self.cx.config.election_timeout_min;
-            return self.requests.proposals.push_internal(
-                now,
-                InternalProposal::TimeTick,
-                time_tick(),
-            );
+            .filter(|damaged| *damaged >= self.snapshot);
+        if replaces.is_some_and(|damaged| log.commit() <= damaged) {
+            self.repairs.retry_at = now + cx.config.election_timeout_min;
+            return requests.propose_time_tick(now);
         }
-        let compacts =
-            self.log.compacted < needed.compact_upto && needed.compact_upto <= dispatched;
-        let retries = failures > 0 && apply.queue.takes_snapshots();
+        let compacts = log.compacted() < needed.compact_upto && needed.compact_upto <= dispatched;
+        let retries = failures > 0 && self.queue.takes_snapshots();
         if replaces.is_some() || compacts || retries || is_wanted_by_peer {
-            apply.queue.want_snapshot(true);
+            self.queue.want_snapshot(true);
         }
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct LogRetention {
     timeout: Duration,
     lagging: BTreeMap<NodeId, Lagging>,
     /// The snapshot behind which the log retains more than usual.
-    pub(crate) retained_behind: Option<SnapshotMark>,
+    pub(super) retained_behind: Option<SnapshotMark>,
 }
 
 /// The progress of a lagging member.

@@ -7,12 +7,14 @@
 use std::time::Duration;
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::{Engine, Index, Time};
+use quorate_consensus_api::{Index, Time};
 use quorate_mutation::mutated;
 
+use crate::apply::Apply;
 use crate::config::NodeConfig;
+use crate::context::Context;
 use crate::health::text::{approximate, byte_size};
-use crate::replica::Replica;
+use crate::log::LogState;
 
 /// Number of snapshot intervals by which the log must grow during a stalled snapshot.
 const STALLED_INTERVALS: u64 = 3;
@@ -31,8 +33,8 @@ pub(crate) struct Moment {
 /// The starts of the snapshot in progress and of the last restore, and the duration of snapshots.
 #[derive(Default, Debug)]
 pub(crate) struct SnapshotTimes {
-    pub(crate) snapshot_start: Option<Moment>,
-    pub(crate) restore_start: Option<Moment>,
+    pub(super) snapshot_start: Option<Moment>,
+    pub(super) restore_start: Option<Moment>,
     /// The duration of the last successful snapshot, limited as in
     /// [`end_snapshot`](Self::end_snapshot).
     usual: Duration,
@@ -57,35 +59,41 @@ impl SnapshotTimes {
     }
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
+impl Moment {
     /// Returns the current moment.
-    pub(crate) const fn moment(&self) -> Moment {
-        Moment {
-            time: self.cx.now,
-            commit: self.log.commit,
-            log_bytes: self.log.writes.bytes_total(),
+    pub(super) const fn of<M>(log: &LogState<M>, cx: &Context) -> Self {
+        Self {
+            time: cx.now,
+            commit: log.commit(),
+            log_bytes: log.writes.bytes_total(),
         }
     }
+}
 
+impl Apply {
     /// Returns the condition of a stalled restore, or else of a stalled snapshot.
-    pub(crate) fn snapshot_stall(&self, now: Time) -> Option<Condition> {
+    pub(crate) fn snapshot_stall<M>(
+        &self,
+        now: Time,
+        log: &LogState<M>,
+        cx: &Context,
+    ) -> Option<Condition> {
         if mutated("node/stalled-snapshot-unreported") {
             return None;
         }
-        let times = &self.apply.snapshot_times;
+        let times = &self.snapshot_times;
         let (start, work) = match times.restore_start {
-            Some(start) if self.apply.queue.is_restoring() => (start, "restoring"),
+            Some(start) if self.queue.is_restoring() => (start, "restoring"),
             _ => (times.snapshot_start?, "taking"),
         };
         let duration = now.since(start.time);
-        let bytes = self.log.writes.bytes_total() - start.log_bytes;
-        let entries = self.log.commit.since(start.commit);
+        let bytes = log.writes.bytes_total() - start.log_bytes;
+        let entries = log.commit().since(start.commit);
         let has_grown = self
-            .apply
             .queue
             .schedule()
             .fills_interval(bytes / STALLED_INTERVALS, entries / STALLED_INTERVALS);
-        if !has_grown || duration <= times.duration_max(&self.cx.config) {
+        if !has_grown || duration <= times.duration_max(&cx.config) {
             return None;
         }
         let cause = format!(

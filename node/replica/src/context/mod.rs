@@ -1,8 +1,5 @@
 //! [`Context`]: the state that all parts of a replica share: identity, options, engine status,
-//! time, and the output queues.
-//!
-//! An *incarnation* is one run of a node. A *store* is a node's disk, identified by a random ID. A
-//! *host* is a process that runs replicas of many consensus *groups*.
+//! time, and the output queues. This module is below all parts.
 
 pub(crate) mod large_paths;
 pub(crate) mod outputs;

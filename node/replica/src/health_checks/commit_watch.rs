@@ -7,8 +7,9 @@ use quorate_consensus_api::health::{Condition, ProblemKind};
 use quorate_consensus_api::{Engine, Generation, Index, Time};
 use quorate_mutation::mutated;
 
+use crate::context::Context;
 use crate::health::text::approximate;
-use crate::replica::Replica;
+use crate::members::leaderless::hears_quorum;
 
 /// The commit index at which this member has waited for a quorum, and since when.
 #[derive(Default, Debug)]
@@ -24,47 +25,25 @@ struct Position {
     commit: Index,
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Returns this member's position, if it waits for a reachable quorum to store an entry.
-    fn waiting_position(&self) -> Option<Position> {
-        let status = &self.cx.engine_status;
-        let is_waiting = if E::CAPABILITIES.leader {
-            self.cx.leads() && status.last > status.commit
-        } else {
-            // A member with later entries merely lags, because those follow a committed entry.
-            status.last == status.commit.next() && self.hears_quorum()
-        };
-        is_waiting.then_some(Position {
-            generation: status.generation,
-            commit: status.commit,
-        })
-    }
-
-    pub(super) fn hears_quorum(&self) -> bool {
-        let voters = self.engine.membership().voters().iter();
-        let heard = voters.filter(|voter| self.engine.is_reachable(**voter) == Some(true));
-        heard.count() >= self.engine.voters_needed()
-    }
-
+impl CommitWatch {
     /// Samples the commit index. A call at each heartbeat suffices, and costs a write nothing.
-    pub(super) fn watch_commit(&mut self) {
-        let position = self.waiting_position();
-        if position != self.commit_watch.position {
-            let since = self.cx.now;
-            self.commit_watch = CommitWatch { position, since };
+    pub(crate) fn sample(&mut self, engine: &impl Engine, cx: &Context) {
+        let position = waiting_position(engine, cx);
+        if position != self.position {
+            let since = cx.now;
+            *self = Self { position, since };
         }
     }
 
     /// Returns the condition of a commit index that has stood still for as long as a request may
     /// take.
-    pub(super) fn commit_stall(&self, now: Time) -> Option<Condition> {
+    pub(crate) fn stall(&self, now: Time, engine: &impl Engine, cx: &Context) -> Option<Condition> {
         if mutated("node/stalled-commit-unreported") {
             return None;
         }
-        let position = self.waiting_position()?;
-        let watch = &self.commit_watch;
-        let stalled_for = now.since(watch.since);
-        if watch.position != Some(position) || stalled_for < self.cx.config.request_timeout {
+        let position = waiting_position(engine, cx)?;
+        let stalled_for = now.since(self.since);
+        if self.position != Some(position) || stalled_for < cx.config.request_timeout {
             return None;
         }
         let cause = format!(
@@ -76,4 +55,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                       transports accept frames of this size";
         Some(Condition::error(ProblemKind::CommitStalled, cause, remedy))
     }
+}
+
+/// Returns this member's position, if it waits for a reachable quorum to store an entry.
+fn waiting_position<E: Engine>(engine: &E, cx: &Context) -> Option<Position> {
+    let status = &cx.engine_status;
+    let is_waiting = if E::CAPABILITIES.leader {
+        cx.leads() && status.last > status.commit
+    } else {
+        // A member with later entries merely lags, because those follow a committed entry.
+        status.last == status.commit.next() && hears_quorum(engine)
+    };
+    is_waiting.then_some(Position {
+        generation: status.generation,
+        commit: status.commit,
+    })
 }

@@ -12,24 +12,34 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
-use quorate_consensus_api::{Engine, LogTime, NodeId, StoreId, Time};
+use quorate_consensus_api::health::{Condition, ProblemKind};
+use quorate_consensus_api::{Engine, LogTime, Membership, NodeId, StoreId, Time};
 
+use crate::context::Context;
+use crate::health::Health;
+use crate::health::MemberReport;
 use crate::health::archives::{ArchiveReport, Archives};
 use crate::health::outbox::{OutboxReport, OutboxWatch};
 use crate::health::survey::{Inquiry, KnownPeers, RunningCheck};
 use crate::health::tracker::ProblemTracker;
-use crate::health::{Health, MemberReport, local, space};
+use crate::members::Members;
+use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
-use crate::replica::Replica;
 use crate::status::{Status, StoreRefusal};
 
 /// Number of times that a check asks a member that has not reached the target.
 const QUERIES_MAX: u32 = 20;
 
-/// The state of a replica's health checks.
+/// A replica's health checks.
 #[derive(Default, Debug)]
 pub(crate) struct HealthChecks {
+    /// Set once this node has taken part in a health check.
+    state: Option<Box<State>>,
+}
+
+/// The checks in progress, and what earlier checks and reports have shown.
+#[derive(Default, Debug)]
+struct State {
     peers: KnownPeers,
     /// The peers that wait for this node's report, each with the ID of its check.
     queries: Vec<(NodeId, u64)>,
@@ -50,91 +60,82 @@ pub(crate) struct HealthChecks {
     outbox: Option<OutboxWatch>,
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Makes this replica respond to health queries. The driver must then call
-    /// [`advance_health`](Self::advance_health).
-    pub const fn enable_health_checks(&mut self, now: Time) {
-        self.cx.health_enabled_at = Some(now);
-    }
-
+impl HealthChecks {
     /// Starts a health check, in place of any check in progress.
-    pub fn start_health_check(&mut self, now: Time) {
-        let checks = self.health.get_or_insert_default();
+    pub(crate) fn start(&mut self, now: Time, cx: &Context) {
+        let checks = self.state.get_or_insert_default();
         checks.started += 1;
         // The incarnation is random, so a response to an earlier process has another ID.
-        let id = self.cx.identity.incarnation.0.wrapping_add(checks.started);
+        let id = cx.identity.incarnation.0.wrapping_add(checks.started);
         checks.running = Some(RunningCheck::new(id, now));
         checks.query_at = now;
     }
 
     /// Records the report of an archiver.
-    pub fn record_archive(&mut self, now: Time, report: ArchiveReport) {
-        let checks = self.health.get_or_insert_default();
+    pub(crate) fn record_archive(&mut self, now: Time, report: ArchiveReport) {
+        let checks = self.state.get_or_insert_default();
         checks.archives.record(now, report);
     }
 
     /// Ends the monitoring of each archive until its archiver reports again.
-    pub fn forget_archives(&mut self) {
-        self.health.get_or_insert_default().archives.forget();
+    pub(crate) fn forget_archives(&mut self) {
+        self.state.get_or_insert_default().archives.forget();
     }
 
     /// Records a report of the outbox's deliverer, and warns once if the outbox is stuck.
-    pub fn record_outbox(&mut self, now: Time, report: OutboxReport) {
-        let outbox = &mut self.health.get_or_insert_default().outbox;
+    pub(crate) fn record_outbox(&mut self, now: Time, report: OutboxReport, cx: &mut Context) {
+        let outbox = &mut self.state.get_or_insert_default().outbox;
         *outbox = OutboxWatch::after(outbox.take(), now, report);
         if let Some(watch) = outbox.as_mut().filter(|watch| !watch.has_warned)
-            && let Some(condition) = watch.condition(now, self.cx.identity.node, &self.cx.config)
+            && let Some(condition) = watch.condition(now, cx.identity.node, &cx.config)
         {
             watch.has_warned = true;
-            self.warn(condition.cause);
+            cx.warn(condition.cause);
         }
     }
 
     /// Returns the time for which this member has tried to deliver the oldest event of the outbox.
-    pub fn outbox_wait(&self, now: Time) -> Duration {
+    pub(crate) fn outbox_wait(&self, now: Time) -> Duration {
         self.outbox_watch()
             .map_or(Duration::ZERO, |watch| watch.waited(now))
     }
 
     fn outbox_watch(&self) -> Option<&OutboxWatch> {
-        self.health.as_ref()?.outbox.as_ref()
+        self.state.as_ref()?.outbox.as_ref()
     }
 
-    /// Returns the conditions of the service's outbox and timers. They need no health check.
-    pub fn service_conditions(&self, now: Time) -> Vec<Condition> {
-        let outbox = self
-            .outbox_watch()
-            .and_then(|watch| watch.condition(now, self.cx.identity.node, &self.cx.config));
-        outbox.into_iter().chain(self.timer_loop(now)).collect()
+    /// Returns the condition of an outbox that is stuck.
+    pub(crate) fn outbox_condition(&self, now: Time, cx: &Context) -> Option<Condition> {
+        self.outbox_watch()?
+            .condition(now, cx.identity.node, &cx.config)
     }
 
-    /// Returns the time at which [`advance_health`](Self::advance_health) has work.
+    /// Returns the time at which [`advance`](Self::advance) has work.
     #[inline]
-    pub fn health_deadline(&self) -> Time {
-        match &self.health {
+    pub(crate) fn deadline(&self) -> Time {
+        match &self.state {
             Some(checks) if checks.has_new_report || !checks.queries.is_empty() => Time::ZERO,
             Some(checks) if checks.running.is_some() => checks.query_at,
             _ => Time::MAX,
         }
     }
 
-    /// Returns this member's report. `findings` come from the storage, the transport and the
-    /// service.
-    pub fn health_report(
-        &mut self,
+    /// Returns the part of this member's report that follows from its status and its members.
+    pub(crate) fn begin_report<O: Clone>(
+        &self,
         now: Time,
         wall: LogTime,
         status: &Status,
-        mut findings: Findings,
+        effective: &Membership,
+        members: &Members<O>,
+        cx: &Context,
     ) -> MemberReport {
-        let cx = &self.cx;
-        let log = &self.log;
-        let status = &self.with_other_stores(status.clone());
+        let status = &self.with_other_stores(status.clone(), effective);
         let mut report = MemberReport::from_status(status, wall);
         report.cluster_id = cx.origin.get().map(|origin| origin.id);
         report.version = Some(env!("CARGO_PKG_VERSION").to_owned());
-        report.machine_version = self.members.versions.own.machine;
-        report.agreed_version = Some(self.members.versions.agreed.machine);
+        report.machine_version = members.versions.own.machine;
+        report.agreed_version = Some(members.versions.agreed.machine);
         report.manual_finalize = cx.config.manual_finalize;
         report.uptime_seconds = cx
             .health_enabled_at
@@ -143,61 +144,33 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         for problem in &mut report.problems {
             if problem.kind == ProblemKind::StoreRefused
                 && let Some(node) = problem.node
-                && let Some(cause) = self.members.foreign_cluster_warning(node, status)
+                && let Some(cause) = members.foreign_cluster_warning(node, status)
             {
                 problem.kind = ProblemKind::ClusterMismatch;
                 problem.cause = cause;
             }
         }
-        report.problems.extend(self.rollback_problems(wall));
-        let in_flight = if log.writes.is_writing() {
-            now.since(log.last_disk_progress)
-        } else {
-            Duration::ZERO
-        };
-        // A write to a full disk waits for space.
-        let disk = if log.disk_space.is_full() {
-            Some(local::disk_full())
-        } else {
-            log.slow_syncs.condition(now, in_flight, &cx.config)
-        };
-        findings.conditions.extend(disk);
-        findings
-            .conditions
-            .extend(self.frame_limit.conditions(now, &cx.config));
-        let lasting = [
-            self.snapshot_stall(now),
-            self.succession.snapshot_failures.condition(
-                now,
-                self.transfers.sending.is_retrying(now),
-                cx,
-            ),
-            self.commit_stall(now),
-        ];
-        findings.conditions.extend(lasting.into_iter().flatten());
-        findings.conditions.extend(self.service_conditions(now));
-        local::add_findings(&mut report, findings, &cx.config);
-        let disk_low = report
-            .disk
-            .and_then(|disk| space::disk_low(disk, &cx.config));
-        self.set_disk_low(disk_low.is_some());
-        self.health
-            .get_or_insert_default()
-            .own_problems
-            .set_start_times(&mut report.problems);
         report
+    }
+
+    /// Sets the start times of the problems in this member's complete report.
+    pub(crate) fn date_problems(&mut self, report: &mut MemberReport) {
+        let checks = self.state.get_or_insert_default();
+        checks.own_problems.set_start_times(&mut report.problems);
     }
 
     /// Responds to queries with `report`, and advances the health check. Returns the result of a
     /// check that has ended.
-    pub fn advance_health(
+    pub(crate) fn advance(
         &mut self,
         now: Time,
         status: &Status,
         mut report: MemberReport,
+        is_bootstrapping: bool,
+        engine: &impl Engine,
+        cx: &mut Context,
     ) -> Option<Health> {
-        let checks = self.health.as_mut()?;
-        let cx = &mut self.cx;
+        let checks = self.state.as_mut()?;
         for (to, check_id) in mem::take(&mut checks.queries) {
             let message: NodeMessage = PeerMessage::HealthReport { check_id };
             let mut bytes = report.encode();
@@ -211,17 +184,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // Only the observer judges the archives, because it has the newest report of all members.
         report.problems.extend(checks.archives.problems(now, wall));
         check.record(report, now, wall);
-        if self.members.is_bootstrapping() {
+        if is_bootstrapping {
             check.inquiry = Inquiry::Impossible;
         }
-        check.voters_needed = Some(self.engine.voters_needed());
+        check.voters_needed = Some(engine.voters_needed());
         let awaited = status
             .membership
             .members()
             .filter(|node| check.waits_for(*node, status));
         let awaited: Vec<NodeId> = awaited.collect();
         if awaited.is_empty() || now >= check.started_at + timeout {
-            return self.finish_health_check(now, wall, status);
+            return self.finish(now, wall, status, cx);
         }
         if now >= checks.query_at {
             checks.query_at = (now + timeout / QUERIES_MAX).min(check.started_at + timeout);
@@ -233,19 +206,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Ends this node's check, and returns its result.
-    fn finish_health_check(&mut self, now: Time, wall: LogTime, status: &Status) -> Option<Health> {
-        let checks = self.health.as_mut()?;
-        let config = &self.cx.config;
+    fn finish(
+        &mut self,
+        now: Time,
+        wall: LogTime,
+        status: &Status,
+        cx: &Context,
+    ) -> Option<Health> {
+        let checks = self.state.as_mut()?;
+        let config = &cx.config;
         let before = |age: Duration| LogTime(wall.0.saturating_sub(age.as_millis() as u64));
         checks
             .peers
             .retain(|node, _| status.membership.contains(*node));
         let check = checks.running.take()?;
         let mut health = check.finish(status, &checks.peers, config.clock_ahead_max, wall);
-        health.cluster = self.cx.identity.cluster.to_string();
+        health.cluster = cx.identity.cluster.to_string();
         health.archive_lags = checks.archives.lags(now);
-        health.warnings = self
-            .cx
+        health.warnings = cx
             .warnings
             .with_times()
             .map(|(at, text)| (before(now.since(at)), text.to_owned()))
@@ -258,7 +236,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             problem.kind != ProblemKind::VersionSkew
                 || problem.since <= before(config.version_skew_max)
         });
-        if !self.cx.is_hosted {
+        if !cx.is_hosted {
             checks.cluster_problems.log_changes(
                 status.node,
                 &health.problems,
@@ -267,36 +245,40 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         Some(health)
     }
-}
 
-impl<E: Engine, P, R> Replica<E, P, R> {
     /// Adds the members that have only sent handshakes from another store, as a member with a wiped
     /// disk does.
-    fn with_other_stores(&self, mut status: Status) -> Status {
-        let members = self.engine.membership().members();
-        let refusals = members.filter_map(|node| self.handshake_refusal(node));
+    fn with_other_stores(&self, mut status: Status, effective: &Membership) -> Status {
+        let members = effective.members();
+        let refusals = members.filter_map(|node| self.handshake_refusal(node, effective));
         status.refused_stores.extend(refusals);
         status
     }
 
     /// Returns the refusal of the store that `node` has sent a handshake from, unless the membership
     /// records that store.
-    pub(super) fn handshake_refusal(&self, node: NodeId) -> Option<StoreRefusal> {
-        let found = self.health.as_ref()?.peers.get(&node)?.other_store?;
-        let known = self.engine.membership().store(node)?;
+    pub(crate) fn handshake_refusal(
+        &self,
+        node: NodeId,
+        effective: &Membership,
+    ) -> Option<StoreRefusal> {
+        let found = self.state.as_ref()?.peers.get(&node)?.other_store?;
+        let known = effective.store(node)?;
         (known != found).then_some(StoreRefusal { node, known, found })
     }
 
     /// Records the store that `peer` has sent a handshake from.
-    pub(super) fn record_handshake_store(&mut self, peer: NodeId, store: StoreId) {
-        if self.cx.health_enabled_at.is_some()
-            && self
-                .engine
-                .membership()
-                .store(peer)
-                .is_some_and(|known| known != store)
+    pub(crate) fn record_handshake_store(
+        &mut self,
+        peer: NodeId,
+        store: StoreId,
+        effective: &Membership,
+        cx: &Context,
+    ) {
+        if cx.health_enabled_at.is_some()
+            && effective.store(peer).is_some_and(|known| known != store)
         {
-            self.health
+            self.state
                 .get_or_insert_default()
                 .peers
                 .entry(peer)
@@ -306,9 +288,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Forgets the other store of `peer`, which has disconnected or has sent from its own store.
-    pub(super) fn forget_other_store(&mut self, peer: NodeId) {
+    pub(crate) fn forget_other_store(&mut self, peer: NodeId) {
         if let Some(known) = self
-            .health
+            .state
             .as_mut()
             .and_then(|checks| checks.peers.get_mut(&peer))
         {
@@ -317,35 +299,39 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Queues a peer's query, in place of any earlier query of that peer.
-    pub(super) fn health_query_received(&mut self, from: NodeId, check_id: u64) {
-        if self.cx.health_enabled_at.is_some() {
-            let queries = &mut self.health.get_or_insert_default().queries;
+    pub(crate) fn query_received(&mut self, from: NodeId, check_id: u64, cx: &Context) {
+        if cx.health_enabled_at.is_some() {
+            let queries = &mut self.state.get_or_insert_default().queries;
             queries.retain(|(peer, _)| *peer != from);
             queries.push((from, check_id));
         }
     }
 
     /// Records a member's encoded report, if `id` is the ID of the check in progress.
-    pub(super) fn health_report_received(&mut self, from: NodeId, id: u64, bytes: &[u8]) {
-        let Some(checks) = &mut self.health else {
+    pub(crate) fn report_received(
+        &mut self,
+        from: NodeId,
+        id: u64,
+        body: Attachment,
+        cx: &mut Context,
+    ) {
+        let Some(checks) = &mut self.state else {
             return;
         };
         let Some(check) = checks.running.as_mut().filter(|check| check.id == id) else {
             return;
         };
-        match MemberReport::decode(bytes) {
+        match MemberReport::decode(&body.into_bytes()) {
             Ok((report, archives)) if report.node == from => {
-                checks.archives.merge(self.cx.now, archives);
+                checks.archives.merge(cx.now, archives);
                 let peer = checks.peers.entry(from).or_default();
                 peer.other_store = None;
                 peer.client_address.clone_from(&report.client_address);
                 peer.zone.clone_from(&report.zone);
-                check.record(report, self.cx.now, self.cx.wall);
+                check.record(report, cx.now, cx.wall);
                 checks.has_new_report = true;
             }
-            _ => self
-                .cx
-                .warn(format!("node {from} sent an invalid health report")),
+            _ => cx.warn(format!("node {from} sent an invalid health report")),
         }
     }
 }

@@ -10,11 +10,11 @@
 //! An announcement expires after an election timeout, and covers only the entries for peers that
 //! the sender hears. So a sender that has crashed or is cut off does not stop the other members.
 
-use quorate_consensus_api::{Engine, Error, Index, NodeId, Time};
+use quorate_consensus_api::{Engine, Index, NodeId, Time};
 
 use crate::context::Context;
 use crate::message::peer_message::PeerMessage;
-use crate::replica::Replica;
+use crate::requests::Requests;
 
 /// The announcements of this member and of the other members.
 #[derive(Default, Debug)]
@@ -42,18 +42,15 @@ impl EntriesInTransit {
         let received = self.received.iter().map(|announcement| announcement.index);
         received.fold(self.awaited, Index::max)
     }
-}
 
-impl<E: Engine, P, R> Replica<E, P, R> {
     /// Announces this member's large entries, and drops the announcements that have expired. Needs
     /// no timer, because a leaderless engine has a tick at each heartbeat.
-    pub(super) fn advance_transit(&mut self) {
-        let Self {
-            transit,
-            engine,
-            cx,
-            ..
-        } = self;
+    pub(super) fn advance<P, R>(
+        &mut self,
+        engine: &mut impl Engine,
+        requests: &mut Requests<P, R>,
+        cx: &mut Context,
+    ) {
         let is_heard = |peer| engine.is_reachable(peer) != Some(false);
         let sending = cx.large_paths.last_large_entry(is_heard);
         let sending_to = |cx: &Context, peer| cx.large_paths.last_large_entry(|to| to == peer);
@@ -70,64 +67,47 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         } else {
             sending
         };
-        let has_changed = (sending, awaited) != (transit.sending, transit.awaited);
-        if has_changed || (sending > Index::ZERO && cx.now >= transit.repeat_at) {
-            transit.sending = sending;
-            transit.awaited = awaited;
-            transit.repeat_at = cx.now + cx.config.heartbeat;
+        let has_changed = (sending, awaited) != (self.sending, self.awaited);
+        if has_changed || (sending > Index::ZERO && cx.now >= self.repeat_at) {
+            self.sending = sending;
+            self.awaited = awaited;
+            self.repeat_at = cx.now + cx.config.heartbeat;
             for peer in engine.membership().members().filter(|peer| *peer != me) {
                 let index = sending_to(cx, peer).min(sending).max(awaited);
                 cx.send(peer, PeerMessage::InTransit(index));
             }
         }
-        transit
-            .received
+        self.received
             .retain(|announcement| cx.now < announcement.expires_at);
-        engine.record_entry_in_transit(transit.highest());
-        if transit.highest() > cx.engine_status.commit {
-            self.correct_timeouts();
-        }
-    }
-
-    /// Corrects the errors of the requests that have timed out behind an entry in transit. A quorum
-    /// is reachable and the entry exists, so [`Error::NoLeader`] and [`Error::IndexNotReached`] would
-    /// mislead.
-    fn correct_timeouts(&mut self) {
-        let in_transit = self.transit.highest();
-        let writes = self.requests.proposals.failed.iter_mut();
-        let reads = self.requests.reads.failed.iter_mut();
-        let errors = writes.map(|(_, error)| error);
-        for error in errors.chain(reads.map(|(_, error)| error)) {
-            match *error {
-                Error::NoLeader {
-                    waited,
-                    removed: None,
-                } => *error = Error::Lagging { waited },
-                Error::IndexNotReached { index, waited } if index <= in_transit => {
-                    *error = Error::Lagging { waited }
-                }
-                _ => {}
-            }
+        engine.record_entry_in_transit(self.highest());
+        if self.highest() > cx.engine_status.commit {
+            requests.correct_timeouts(self.highest());
         }
     }
 
     /// Renews the announcement of `peer`, whose repetitions may wait behind the entry itself.
-    pub(crate) fn renew_announcement(&mut self, peer: NodeId) {
-        let mut received = self.transit.received.iter_mut();
+    pub(crate) fn renew(&mut self, peer: NodeId, cx: &Context) {
+        let mut received = self.received.iter_mut();
         if let Some(announcement) = received.find(|announcement| announcement.from == peer) {
-            announcement.expires_at = self.cx.now + self.cx.config.election_timeout_min;
+            announcement.expires_at = cx.now + cx.config.election_timeout_min;
         }
     }
 
     /// Handles the announcement of `from`.
-    pub(crate) fn transit_announced(&mut self, from: NodeId, index: Index) {
-        let received = &mut self.transit.received;
+    pub(crate) fn record(
+        &mut self,
+        from: NodeId,
+        index: Index,
+        engine: &mut impl Engine,
+        cx: &Context,
+    ) {
+        let received = &mut self.received;
         received.retain(|announcement| announcement.from != from);
         received.push(Announcement {
             from,
             index,
-            expires_at: self.cx.now + self.cx.config.election_timeout_min,
+            expires_at: cx.now + cx.config.election_timeout_min,
         });
-        self.engine.record_entry_in_transit(self.transit.highest());
+        engine.record_entry_in_transit(self.highest());
     }
 }

@@ -1,15 +1,18 @@
-//! The decisions of leader placement, as pure functions: the latency estimate, and the choice of a
-//! successor.
+//! [`Ranking`]: the leader's table of the other voters, from which every choice of a successor is
+//! made.
 //!
-//! *Placement* moves leadership to the preferred voter. A voter's *rank* is its preference as the
-//! leader, from its priorities and its zone. A *gain* is a clearly lower write latency than that of
-//! the leader.
+//! Succession enters each voter's [`Fitness`], and placement enters its rank and its latency. An
+//! impaired leader leaves for any voter that is more fit. Placement prefers a higher rank and then
+//! a lower latency, but moves only to a voter that was fit at its last reports.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_consensus_api::NodeId;
+use quorate_consensus_api::{Engine, NodeId};
+use quorate_mutation::mutated;
 
+use crate::context::Context;
+use crate::message::impairment::Impairment;
 use crate::message::placement::Rank;
 use crate::placement_status::MoveReason;
 
@@ -23,11 +26,28 @@ const GAIN_PERCENT_MIN: u32 = 20;
 /// Minimum gain in latency. Differences within a data centre are smaller.
 const GAIN_MIN: Duration = Duration::from_millis(2);
 
+/// The leader and the other voters, as candidates for leadership.
+#[derive(Debug)]
+pub(crate) struct Ranking {
+    pub(super) leader: Candidate,
+    others: Vec<Candidate>,
+}
+
+/// Whether a voter could do the leader's job. Earlier variants are better.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Fitness {
+    Fit,
+    Impaired(Impairment),
+    Unreachable,
+}
+
 /// A voter as the leader sees it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     pub(super) node: NodeId,
-    pub(super) rank: Rank,
+    pub(super) fitness: Fitness,
+    /// `None` if the voter has no current placement report.
+    pub(super) rank: Option<Rank>,
     /// The [estimated](write_latency) write latency if this voter leads.
     pub(super) latency: Option<Duration>,
     /// Number of consecutive reports at which the voter was ready to lead.
@@ -37,54 +57,150 @@ pub(super) struct Candidate {
     pub(super) gain_reports: u32,
 }
 
-/// Returns the voter that should succeed `leader` now, with the reason.
-///
-/// While the best ready voter has too few reports, no other voter is chosen, because leadership
-/// would then move twice.
-pub(super) fn successor(leader: &Candidate, others: &[Candidate]) -> Option<(NodeId, MoveReason)> {
-    let (best, reason) = preferred(
-        leader,
-        others.iter().filter(|other| other.ready_reports > 0),
-    )?;
-    let is_sustained =
-        !matches!(reason, MoveReason::Latency { .. }) || best.gain_reports >= GAIN_REPORTS_MIN;
-    (best.ready_reports >= READY_REPORTS_MIN && is_sustained).then_some((best.node, reason))
+impl Candidate {
+    const fn new(node: NodeId, fitness: Fitness, rank: Option<Rank>) -> Self {
+        Self {
+            node,
+            fitness,
+            rank,
+            latency: None,
+            ready_reports: 0,
+            gain_reports: 0,
+        }
+    }
 }
 
-/// Returns the best of `others` with the reason, if it is preferred to `leader`. Latency decides
-/// only among equal ranks.
-pub(super) fn preferred<'a>(
-    leader: &Candidate,
-    others: impl Iterator<Item = &'a Candidate>,
-) -> Option<(&'a Candidate, MoveReason)> {
-    let best = others.min_by_key(|other| {
-        (
-            Reverse(other.rank),
-            other.latency.unwrap_or(Duration::MAX),
-            other.node,
-        )
-    })?;
-    if best.rank > leader.rank {
-        let enters_zone = best.rank.is_in_preferred_zone && !leader.rank.is_in_preferred_zone;
-        return Some((
-            best,
-            if enters_zone {
+impl Ranking {
+    /// Returns the ranking of `leader`, which reaches the voters `reachable`.
+    pub(super) fn new(
+        leader: NodeId,
+        rank: Rank,
+        reachable: impl Iterator<Item = (NodeId, Option<Impairment>)>,
+    ) -> Self {
+        let others = reachable.map(|(node, impairment)| {
+            Candidate::new(
+                node,
+                impairment.map_or(Fitness::Fit, Fitness::Impaired),
+                None,
+            )
+        });
+        Self {
+            leader: Candidate::new(leader, Fitness::Fit, Some(rank)),
+            others: others.collect(),
+        }
+    }
+
+    /// Returns the row of the voter `node`, which is added as unreachable if it is missing.
+    pub(super) fn row(&mut self, node: NodeId) -> &mut Candidate {
+        let position = self.others.iter().position(|other| other.node == node);
+        let position = position.unwrap_or_else(|| {
+            self.others
+                .push(Candidate::new(node, Fitness::Unreachable, None));
+            self.others.len() - 1
+        });
+        &mut self.others[position]
+    }
+
+    /// Returns whether `node` is a reachable voter without an impairment.
+    pub(crate) fn is_fit(&self, node: NodeId) -> bool {
+        self.others
+            .iter()
+            .any(|other| other.node == node && other.fitness == Fitness::Fit)
+    }
+
+    /// Returns the reachable voters that are less impaired than `cause`.
+    pub(super) fn less_impaired_than(&self, cause: Impairment) -> impl Iterator<Item = NodeId> {
+        self.others
+            .iter()
+            .filter(move |other| other.fitness < Fitness::Impaired(cause))
+            .map(|other| other.node)
+    }
+
+    /// Passes the impairments of the reachable voters to the engine, which chooses the target of
+    /// every transfer that names none.
+    pub(crate) fn order_successors(&self, engine: &mut impl Engine) {
+        if mutated("node/successor-by-log-alone") {
+            return;
+        }
+        for other in &self.others {
+            let impairment = match other.fitness {
+                Fitness::Fit => None,
+                Fitness::Impaired(impairment) => Some(impairment),
+                Fitness::Unreachable => continue,
+            };
+            engine.record_impairment(other.node, Impairment::severity(impairment));
+        }
+    }
+
+    /// Returns whether the latency of `node` is a [gain](has_gain) over that of the leader.
+    pub(super) fn shows_gain(&self, node: NodeId) -> bool {
+        let other = self.others.iter().find(|other| other.node == node);
+        let latencies = self
+            .leader
+            .latency
+            .zip(other.and_then(|other| other.latency));
+        latencies.is_some_and(|(before, after)| has_gain(before, after))
+    }
+
+    /// Returns the voter to which placement should move leadership now, with the reason.
+    ///
+    /// While the best ready voter has too few reports, no other voter is chosen, because leadership
+    /// would then move twice.
+    pub(super) fn successor(&self) -> Option<(NodeId, MoveReason)> {
+        let (best, reason) = self.preferred(|other| other.ready_reports > 0)?;
+        let is_sustained =
+            !matches!(reason, MoveReason::Latency { .. }) || best.gain_reports >= GAIN_REPORTS_MIN;
+        (best.ready_reports >= READY_REPORTS_MIN && is_sustained).then_some((best.node, reason))
+    }
+
+    /// Returns the best voter that `counts` with the reason, if it is preferred to the leader.
+    /// Latency decides only among equal ranks.
+    pub(super) fn preferred(
+        &self,
+        counts: impl Fn(&Candidate) -> bool,
+    ) -> Option<(&Candidate, MoveReason)> {
+        let best = self
+            .others
+            .iter()
+            .filter(|other| counts(other))
+            .min_by_key(|other| {
+                (
+                    Reverse(other.rank),
+                    other.latency.unwrap_or(Duration::MAX),
+                    other.node,
+                )
+            })?;
+        let rank = best.rank?;
+        let leader_rank = self.leader.rank?;
+        if rank > leader_rank {
+            let enters_zone = rank.is_in_preferred_zone && !leader_rank.is_in_preferred_zone;
+            let reason = if enters_zone {
                 MoveReason::Zone
             } else {
                 MoveReason::Priority
-            },
-        ));
+            };
+            return Some((best, reason));
+        }
+        let before = self.leader.latency?;
+        let after = best.latency?;
+        if rank != leader_rank || !has_gain(before, after) {
+            return None;
+        }
+        Some((best, MoveReason::Latency { before, after }))
     }
-    let before = leader.latency?;
-    let after = best.latency?;
-    if best.rank != leader.rank || !has_gain(before, after) {
-        return None;
+}
+
+/// Returns this member's rank.
+pub(super) fn own_rank(engine: &impl Engine, cx: &Context) -> Rank {
+    Rank {
+        engine_priority: engine.priority(),
+        is_in_preferred_zone: cx.config.is_in_preferred_zone(),
+        priority: cx.config.leader_priority,
     }
-    Some((best, MoveReason::Latency { before, after }))
 }
 
 /// Returns whether a fall in latency from `before` to `after` is large enough for a move.
-pub(super) fn has_gain(before: Duration, after: Duration) -> bool {
+fn has_gain(before: Duration, after: Duration) -> bool {
     before.saturating_sub(after) >= GAIN_MIN.max(before / 100 * GAIN_PERCENT_MIN)
 }
 
@@ -129,6 +245,43 @@ mod tests {
         Duration::from_millis(millis)
     }
 
+    fn successor(leader: &Candidate, others: &[Candidate]) -> Option<(NodeId, MoveReason)> {
+        Ranking {
+            leader: *leader,
+            others: others.to_vec(),
+        }
+        .successor()
+    }
+
+    #[test]
+    fn voter_that_only_placement_knows_is_no_successor_of_impaired_leader() {
+        let reachable = [
+            (2, None),
+            (3, Some(Impairment::SlowDisk)),
+            (4, Some(Impairment::ApplyLag)),
+        ];
+        let reachable = reachable
+            .into_iter()
+            .map(|(node, impairment)| (NodeId(node), impairment));
+        let mut ranking = Ranking::new(NodeId(1), Rank::default(), reachable);
+        assert!(
+            ranking.preferred(|_| true).is_none(),
+            "no voter has reported"
+        );
+        ranking.row(NodeId(5)).rank = Some(Rank {
+            priority: 1,
+            ..Rank::default()
+        });
+        let preferred = ranking.preferred(|_| true).map(|(best, _)| best.node);
+        assert_eq!(preferred, Some(NodeId(5)));
+        let better: Vec<_> = ranking.less_impaired_than(Impairment::ApplyLag).collect();
+        assert_eq!(better, [NodeId(2), NodeId(3)]);
+        assert_eq!(
+            [2, 3, 5].map(|node| ranking.is_fit(NodeId(node))),
+            [true, false, false]
+        );
+    }
+
     /// Returns a voter that has been ready for long. `rank` is the engine's priority, the zone and
     /// the priority.
     fn voter(node: u64, rank: (u8, bool, u8), latency_ms: u64) -> Candidate {
@@ -139,7 +292,8 @@ mod tests {
         };
         Candidate {
             node: NodeId(node),
-            rank,
+            fitness: Fitness::Fit,
+            rank: Some(rank),
             latency: Some(ms(latency_ms)),
             ready_reports: 9,
             gain_reports: 9,

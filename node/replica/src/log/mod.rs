@@ -7,6 +7,9 @@ pub(crate) mod disk_space;
 pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
 
+use std::time::Duration;
+
+use quorate_consensus_api::health::Condition;
 use quorate_consensus_api::{Batch, Effects, Index, Op, Time, WriteSeq};
 use quorate_mutation::mutated;
 
@@ -15,15 +18,16 @@ use self::disk_space::DiskSpaceMonitor;
 use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
 use crate::config::NodeConfig;
+use crate::context::Context;
 use crate::context::stored_origin::StoredOrigin;
-use crate::health::local::SlowSyncs;
+use crate::health::local::{SlowSyncs, disk_full};
 
 /// The replica's view of its log. `M` is the engine's message type.
 #[derive(Debug)]
 pub(crate) struct LogState<M> {
-    pub(crate) commit: Index,
+    commit: Index,
     /// The last compacted index.
-    pub(crate) compacted: Index,
+    compacted: Index,
     pub(crate) cache: Cache,
     pub(crate) writes: WritePipeline<M>,
     /// The entries that are encoded or read from disk for peers.
@@ -31,9 +35,9 @@ pub(crate) struct LogState<M> {
     pub(crate) disk_space: DiskSpaceMonitor,
     /// The time since which the disk has reported no progress. Meaningful only while a write is in
     /// flight.
-    pub(crate) last_disk_progress: Time,
+    last_disk_progress: Time,
     /// The recent slow syncs, for health checks.
-    pub(crate) slow_syncs: SlowSyncs,
+    slow_syncs: SlowSyncs,
 }
 
 impl<M> LogState<M> {
@@ -48,6 +52,25 @@ impl<M> LogState<M> {
             last_disk_progress: Time::ZERO,
             slow_syncs: SlowSyncs::default(),
         }
+    }
+
+    pub(crate) const fn commit(&self) -> Index {
+        self.commit
+    }
+
+    /// Returns the last compacted index.
+    pub(crate) const fn compacted(&self) -> Index {
+        self.compacted
+    }
+
+    /// Raises the commit index to `index`.
+    pub(crate) fn commit_upto(&mut self, index: Index) {
+        self.commit = self.commit.max(index);
+    }
+
+    /// Begins the log after the snapshot of the initial state, which ends at `index`.
+    pub(crate) const fn begin_after(&mut self, index: Index) {
+        self.commit = index;
     }
 
     /// Takes the engine's log writes, and [queues](Self::queue_write) them.
@@ -117,6 +140,45 @@ impl<M> LogState<M> {
         if !mutated("node/cache-never-shrinks") {
             self.cache.shrink(undurable);
         }
+    }
+
+    /// Records that all writes up to `seq` are durable.
+    pub(crate) fn mark_durable(&mut self, seq: WriteSeq, cx: &Context) {
+        self.writes.durable(seq);
+        let duration = cx.now.since(self.last_disk_progress);
+        self.slow_syncs.record(cx.now, duration, &cx.config);
+        self.last_disk_progress = cx.now;
+    }
+
+    /// Returns the next write to submit, if any.
+    #[inline]
+    pub(crate) fn next_write(&mut self, now: Time) -> Option<(WriteSeq, Batch)> {
+        if !self.writes.is_writing() {
+            self.last_disk_progress = now;
+        }
+        if self.writes.is_idle() {
+            return None;
+        }
+        self.writes.next_write()
+    }
+
+    /// Returns whether a write is in flight, and the disk has reported no progress for `duration`.
+    pub(crate) fn is_disk_silent(&self, now: Time, duration: Duration) -> bool {
+        self.writes.is_writing() && now.since(self.last_disk_progress) >= duration
+    }
+
+    /// Returns the condition of a disk that is full or slow.
+    pub(crate) fn disk_condition(&self, now: Time, config: &NodeConfig) -> Option<Condition> {
+        // A write to a full disk waits for space.
+        if self.disk_space.is_full() {
+            return Some(disk_full());
+        }
+        let in_flight = if self.writes.is_writing() {
+            now.since(self.last_disk_progress)
+        } else {
+            Duration::ZERO
+        };
+        self.slow_syncs.condition(now, in_flight, config)
     }
 }
 

@@ -9,16 +9,14 @@ mod timekeeper;
 use std::time::Duration;
 
 use quorate_consensus_api::{
-    Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Role, Time, record,
+    Engine, Entry, EntryKind, Generation, LogTime, Membership, NodeId, Role, Time, record,
 };
 use quorate_retry::Backoff;
 
 use crate::context::Context;
-use crate::format::reserved_sessions::{is_time_tick, time_tick};
+use crate::format::reserved_sessions::is_time_tick;
 use crate::log_time::timekeeper::{Skews, Timekeeper};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
-use crate::replica::Replica;
-use crate::requests::proposals::InternalProposal;
 
 /// Interval between polls of the voters' clocks, in heartbeats.
 const POLL_HEARTBEATS: u32 = 20;
@@ -95,7 +93,7 @@ impl LogClock {
     /// Advances log time, and polls the other voters' clocks when due. Log time settles `timeout`
     /// after a majority has responded. Returns whether this node should propose a time tick.
     #[inline]
-    pub(crate) fn exchange(
+    fn exchange(
         &mut self,
         members: &Membership,
         timeout: Duration,
@@ -274,13 +272,17 @@ impl LogClock {
         }
         is_due
     }
-}
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Advances log time, and queries the other voters' clocks when due.
+    /// Advances log time, and queries the other voters' clocks when due. Returns whether this node
+    /// should propose a time tick.
     #[inline]
-    pub(crate) fn exchange_clocks(&mut self) {
-        let timing = self.cx.config.timing();
+    pub(crate) fn advance<E: Engine>(
+        &mut self,
+        engine: &E,
+        may_have_sessions: bool,
+        cx: &mut Context,
+    ) -> bool {
+        let timing = cx.config.timing();
         // A leaderless engine has no election to wait for first, so the other voters get more time
         // to respond.
         let timeout = if E::CAPABILITIES.leader {
@@ -288,39 +290,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         } else {
             timing.election_timeout_max * 2
         };
-        let members = self.engine.membership();
-        let may_have_sessions = self.apply.snapshot > Index::ZERO;
-        if self
-            .log_clock
-            .exchange(members, timeout, may_have_sessions, &mut self.cx)
-        {
-            self.requests.proposals.push_internal(
-                self.cx.now,
-                InternalProposal::TimeTick,
-                time_tick(),
-            );
-        }
-    }
-
-    /// Handles a clock query or reading. If this node is the leader and its clock is skewed,
-    /// transfers leadership to the sender.
-    pub(crate) fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
-        if !self.members.admin.checks.is_empty() {
-            self.members.admin.checks.receive(from, message, &self.cx);
-        }
-        if let Some(placement) = &mut self.placement {
-            placement.clock_message_received(from, message, &self.cx);
-        }
-        let can_transfer = E::CAPABILITIES.leadership_transfer
-            && !self.members.admin.is_transferring
-            && self.is_ready_successor(from);
-        let members = self.engine.membership();
-        if self
-            .log_clock
-            .handle_message(from, message, members, can_transfer, &mut self.cx)
-        {
-            self.transfer_leadership_to(Some(from));
-        }
+        let members = engine.membership();
+        self.exchange(members, timeout, may_have_sessions, cx)
     }
 }
 

@@ -51,17 +51,17 @@ pub(crate) struct Bootstrap<O> {
     /// The log summary, with the initial membership.
     summary: LogSummary,
     /// The digest of this node's initial state.
-    pub(crate) state: InitialState,
+    pub(super) state: InitialState,
     /// The lineage that the cluster ID continues.
-    pub(crate) lineage: Option<Lineage>,
+    pub(super) lineage: Option<Lineage>,
     /// The cluster that this log continues after a change of engine.
     pub(crate) continuation: Option<ClusterContinuation>,
     /// The other initial members that have responded to this store.
     responded: BTreeMap<NodeId, Response>,
     /// Whether all other initial members have responded with the same state.
-    pub(crate) is_ready: bool,
+    pub(super) is_ready: bool,
     /// Set while the snapshot of the initial state is being written.
-    pub(crate) saving: Option<BootstrapDecision>,
+    pub(super) saving: Option<BootstrapDecision>,
     /// A member that reports the cluster as already bootstrapped.
     bootstrapped_by: Option<NodeId>,
     /// A node whose list of initial members differs: its list lacks this node, or this node's list

@@ -1,109 +1,113 @@
-//! The methods of [`Replica`] for membership changes, version agreements, address upkeep and
-//! leadership transfers.
-//!
-//! A *ticket* stands for a pending request, and is returned with its result. A *generation* is a
-//! term or a ballot. The members are *steady* while their upkeep has no work and no timer.
+//! The upkeep of versions and addresses, and the steps of an admin request on the leader.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_consensus_api::{
-    Engine, Error, Event, Generation, Index, Membership, NodeId, PeerConnection, ProposalId,
-    ReadId, Time,
+    Engine, Entry, EntryKind, Error, Generation, Index, Membership, NodeId, ProposalId, ReadId,
+    Time,
 };
 use quorate_mutation::mutated;
-use quorate_serde_check::PayloadSchema;
 
-use crate::cluster_version::ClusterVersion;
-use crate::config::NodeConfig;
+use crate::context::{Activity, Context};
 use crate::format::admin_sequence::AdminSequence;
 use crate::members::admin_requests::AdminRequests;
 use crate::members::admin_requests::leader_side::too_long;
 use crate::members::admin_requests::quorum_check::{MembershipRead, QuorumCheck, QuorumStatus};
+use crate::members::steady::WatchedMembers;
 use crate::message::admin_request::{AdminOutcome, AdminRequest};
-use crate::message::peer_message::PeerMessage;
 use crate::origin::Origin;
-use crate::placement_status::MoveReason;
-use crate::replica::Replica;
+use crate::requests::Requests;
 use crate::requests::proposals::InternalProposal;
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Sets the state machine version that this node runs. The default is 0.
-    pub fn set_machine_version(&mut self, machine: u32) {
-        self.members.versions.own = ClusterVersion::with_machine(machine);
-    }
+/// The work that the upkeep of addresses has for the engine.
+#[derive(Debug)]
+pub(crate) enum AddressWork {
+    /// Begin the leadership transfer that has waited for an address update.
+    ResumeTransfer,
+    /// Record this membership, which has new addresses.
+    Record(Membership),
+}
 
-    /// Sets the schema of this node's commands, which is unknown until then.
-    pub fn set_command_form(&mut self, schema: PayloadSchema) {
-        self.members.versions.schemas.set_own(Arc::new(schema));
-    }
+/// An admin request that is ready for the engine.
+#[derive(Debug)]
+pub(crate) enum AdminStep {
+    /// Change to this membership.
+    Change(Membership),
+    /// Transfer leadership to this voter, or to the least impaired voter.
+    Transfer(Option<NodeId>),
+}
 
-    /// Replaces the options and the command schema with equal values that the groups of a host
-    /// share, to save memory.
-    pub fn share_config(&mut self, config: Arc<NodeConfig>, schema: Arc<PayloadSchema>) {
-        self.apply.queue.share_config(config.clone());
-        self.cx.config = config;
-        self.members.versions.schemas.set_own(schema);
-    }
-
-    /// Sets the address at which other nodes reach this node.
-    pub fn advertise(&mut self, address: Option<String>) {
-        self.members.peers.records.own = address;
-    }
-
-    /// Reports the transport's current connections after a change.
-    pub fn connections_changed(&mut self, now: Time, connections: &[PeerConnection]) {
-        self.members
-            .peers
-            .discovery
-            .connections_changed(now, connections);
+impl<O: Clone> WatchedMembers<O> {
+    /// Records a committed entry that is dispatched.
+    #[inline]
+    pub(crate) fn record_committed(&mut self, now: Time, entry: &Entry) {
+        if entry.kind == EntryKind::Membership
+            && let Ok(members) = Membership::decode(&entry.body)
+        {
+            self.record_membership(now, entry.index, members);
+        }
+        if !self.is_steady() {
+            self.removal.record_committed(now, entry.index);
+        }
     }
 
     /// Checks whether this node was removed. If so, fails the requests that wait for a leader.
     #[cold]
-    pub(crate) fn check_removal(&mut self) {
+    pub(crate) fn check_removal<E: Engine, P, R>(
+        &mut self,
+        engine: &E,
+        requests: &mut Requests<P, R>,
+        cx: &mut Context,
+    ) {
         if !E::CAPABILITIES.membership_change {
             return;
         }
-        let effective = self.engine.membership();
-        if let Some(removed) = self.members.removal.check(effective, &mut self.cx) {
-            self.requests.fail_queued(&Error::NoLeader {
+        let effective = engine.membership();
+        if let Some(removed) = self.removal.check(effective, cx) {
+            requests.fail_queued(&Error::NoLeader {
                 waited: Duration::ZERO,
                 removed: Some(removed),
             });
         }
-        self.members.request_promotion(effective, &self.cx);
+        self.request_promotion(effective, cx);
     }
 
     /// Exchanges versions with the other members, and proposes a new version once all of them run
     /// it.
     #[cold]
-    pub(crate) fn exchange_versions(&mut self) {
-        self.expire_finalization();
-        let is_bootstrapping = self.members.is_bootstrapping();
-        let effective = self.engine.membership();
-        let versions = &mut self.members.versions;
+    pub(crate) fn exchange_versions<P, R>(
+        &mut self,
+        effective: &Membership,
+        requests: &mut Requests<P, R>,
+        cx: &mut Context,
+    ) {
+        self.versions.expire_finalization(requests, cx);
+        let is_bootstrapping = self.is_bootstrapping();
+        let versions = &mut self.versions;
         if !is_bootstrapping {
-            versions.broadcast_schema_digest(effective, &mut self.cx);
+            versions.broadcast_schema_digest(effective, cx);
         }
-        if let Some(version) = versions.exchange(effective, is_bootstrapping, &mut self.cx) {
-            let body = version.agreement(Origin::proposed_id(&self.cx.identity));
-            self.requests
+        if let Some(version) = versions.exchange(effective, is_bootstrapping, cx) {
+            let body = version.agreement(Origin::proposed_id(&cx.identity));
+            requests
                 .proposals
-                .push_internal(self.cx.now, InternalProposal::Agreement, body);
+                .push_internal(cx.now, InternalProposal::Agreement, body);
         }
     }
 
     /// Requests missing peer addresses. On the leader, also keeps the addresses in the log up to
     /// date.
     #[cold]
-    pub(crate) fn maintain_addresses(&mut self) {
+    pub(crate) fn maintain_addresses<E: Engine>(
+        &mut self,
+        engine: &E,
+        cx: &mut Context,
+    ) -> Option<AddressWork> {
         if !E::CAPABILITIES.membership_change {
-            return;
+            return None;
         }
-        let effective = self.engine.membership();
-        let members = &mut *self.members;
-        let cx = &mut self.cx;
+        let effective = engine.membership();
+        let members = &mut **self;
         let peers = &mut members.peers;
         peers.discovery.discover(effective, cx);
         peers.unknown.review(effective, cx);
@@ -116,166 +120,121 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         );
         if peers.records.resume_transfer() {
             members.admin.is_transferring = false;
-            return self.hand_over(self.cx.now);
+            return Some(AddressWork::ResumeTransfer);
         }
-        if let Some(membership) = members.addresses_to_record(effective, cx) {
-            let proposal = cx.proposal(AdminSequence::AddressUpdate.encode());
-            self.step(Event::ChangeMembership {
-                proposal,
-                membership,
-            });
-        }
+        members
+            .addresses_to_record(effective, cx)
+            .map(AddressWork::Record)
     }
 
     /// Passes membership changes to the transport, and recomputes whether the members are steady.
     #[cold]
-    pub(crate) fn review_members(&mut self) {
-        let effective = self.engine.membership();
-        self.members.peers.update(
-            self.cx.now,
-            effective,
-            self.log.commit,
-            &mut self.cx.actions,
-        );
-        self.members.review(effective, &self.cx);
+    pub(crate) fn end_round(&mut self, commit: Index, effective: &Membership, cx: &mut Context) {
+        self.peers
+            .update(cx.now, effective, commit, &mut cx.actions);
+        self.review(effective, cx);
     }
 
-    /// Submits an admin request. `ticket` is returned with the outcome in
-    /// [`Action::AnswerAdmin`](crate::Action::AnswerAdmin).
-    pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
-        self.cx.now = now;
-        self.members.admin.submit(
-            request,
-            false,
-            ticket,
-            self.engine.membership(),
-            &mut self.cx,
-        );
-    }
-
-    /// Submits an admin request like [`administer`](Self::administer), but skips the check that a
-    /// quorum of the new voters is reachable.
-    pub fn force(&mut self, now: Time, request: AdminRequest, ticket: u64) {
-        self.cx.now = now;
-        self.members.admin.submit(
-            request,
-            true,
-            ticket,
-            self.engine.membership(),
-            &mut self.cx,
-        );
-    }
-
-    /// Continues the quorum checks, forwards admin requests to the leader, and fails the requests
-    /// that have timed out.
+    /// Returns the time at which the upkeep has work.
     #[cold]
-    pub(crate) fn run_admin_requests(&mut self) {
-        for check in self.members.admin.checks.take_all() {
-            self.continue_admin_request(check);
-        }
-        let removed = self.removal().map(|removal| removal.at);
-        for sequence in self
-            .members
-            .admin
-            .advance(self.engine.membership(), removed, &mut self.cx)
-        {
-            if let Some(request) = self.members.admin.forward_to_leader(sequence, &mut self.cx) {
-                self.begin_admin_request(self.cx.proposal(sequence), &request);
+    pub(crate) fn next_deadline(&self, cx: &Context) -> Time {
+        let if_awake = |deadline| {
+            if cx.activity == Activity::Awake {
+                deadline
+            } else {
+                Time::MAX
             }
-        }
+        };
+        let timers = [
+            // The initial members are queried again, or a warning about the missing members is due.
+            self.bootstrap
+                .as_ref()
+                .map_or(Time::MAX, |bootstrap| bootstrap.deadline()),
+            // An admin request reaches its deadline, or is sent again.
+            self.admin.next_deadline(),
+            // Addresses are requested or recorded, or the transport forgets a removed member.
+            if_awake(self.peers.next_deadline()),
+            // This node checks whether it was removed, or requests its promotion.
+            self.removal.next_deadline(),
+            // Members are queried for their versions, or the wait for their versions or command
+            // schemas ends.
+            if_awake(self.versions.next_deadline()),
+        ];
+        timers.into_iter().min().unwrap_or(Time::MAX)
     }
 
-    /// Handles an admin request that another node forwarded to the leader of `generation`.
-    pub(crate) fn handle_forwarded_admin_request(
+    /// Returns whether to begin an admin request that another node forwarded to the leader of
+    /// `generation`.
+    pub(crate) fn accept_forwarded_request(
         &mut self,
         generation: Generation,
         id: ProposalId,
-        request: &AdminRequest,
-    ) {
-        let effective = self.engine.membership();
-        if !AdminRequests::is_admin_request(id)
-            || !self.members.is_new_request(id, effective, &mut self.cx)
-        {
-            return;
+        effective: &Membership,
+        cx: &mut Context,
+    ) -> bool {
+        if !AdminRequests::is_admin_request(id) || !self.is_new_request(id, effective, cx) {
+            return false;
         }
-        if self.cx.leads_in(generation) {
-            self.begin_admin_request(id, request);
-        } else if self.cx.has_led(generation) {
+        if cx.leads_in(generation) {
+            return true;
+        }
+        if cx.has_led(generation) {
             // As for a forwarded proposal, report `NotTaken` only if this incarnation is certain
             // that the request was never accepted.
-            self.members
-                .end_request(id, AdminOutcome::NotTaken, effective, &mut self.cx);
+            self.end_request(id, AdminOutcome::NotTaken, effective, cx);
         }
-    }
-
-    /// Starts the quorum check of a request on the leader.
-    fn begin_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
-        let read_id = self.requests.reads.allocate_id();
-        let read = match request {
-            AdminRequest::Transfer { .. } => MembershipRead::Confirmed(Index::ZERO),
-            _ => MembershipRead::Pending(read_id),
-        };
-        let checks = &self.members.admin.checks;
-        self.continue_admin_request(checks.begin(id, request.clone(), read, &self.cx));
-        if self.members.admin.checks.awaits_read(read_id) {
-            self.step(Event::Read(read_id));
-        }
+        false
     }
 
     /// Passes the result of the read `id` to the admin request that waits for it, if any. `index`
     /// is `None` for a rejection.
-    pub(crate) fn admin_read_ended(&mut self, id: ReadId, index: Option<Index>) {
-        if self.members.admin.checks.awaits_read(id) {
+    pub(crate) fn admin_read_ended(&mut self, now: Time, id: ReadId, index: Option<Index>) {
+        if self.admin.checks.awaits_read(id) {
             let result = index.map_or(MembershipRead::Rejected, MembershipRead::Confirmed);
-            self.members.admin.checks.end_read(id, result, self.cx.now);
+            self.admin.checks.end_read(id, result, now);
         }
     }
 
-    /// Passes a request to the engine once its new quorum is confirmed. Each call applies the
-    /// request to the current membership, which may change during the wait.
-    fn continue_admin_request(&mut self, check: QuorumCheck) {
+    /// Returns the step for the engine once the new quorum of a request is confirmed. Each call
+    /// applies the request to the current membership, which may change during the wait.
+    pub(crate) fn continue_request<E: Engine>(
+        &mut self,
+        check: QuorumCheck,
+        commit: Index,
+        next_dispatched: Index,
+        engine: &E,
+        cx: &mut Context,
+    ) -> Option<AdminStep> {
         let id = check.id;
-        let effective = self.engine.membership();
+        let effective = engine.membership();
         let is_forced =
             AdminSequence::decode(id.sequence).is_some_and(AdminSequence::skips_quorum_check);
-        let is_current =
-            matches!(check.read, MembershipRead::Confirmed(index) if index <= self.log.commit);
+        let is_current = matches!(check.read, MembershipRead::Confirmed(index) if index <= commit);
         let outcome = match check.request.apply(effective) {
-            _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => {
-                AdminOutcome::NotTaken
-            }
-            _ if !is_current && check.has_read_failed(&self.cx) => AdminOutcome::NotTaken,
+            _ if E::CAPABILITIES.leader && !cx.leads_in(check.generation) => AdminOutcome::NotTaken,
+            _ if !is_current && check.has_read_failed(cx) => AdminOutcome::NotTaken,
             _ if !is_current => {
-                let checks = &mut self.members.admin.checks;
-                if checks.keep(check, effective, effective, &mut self.cx) {
-                    return;
+                let checks = &mut self.admin.checks;
+                if checks.keep(check, effective, effective, cx) {
+                    return None;
                 }
                 AdminOutcome::NotTaken
             }
-            Ok(Some(_)) if !self.may_change_members() => self.outcome_before_agreement(),
+            Ok(Some(_)) if !self.may_change::<E>() => {
+                self.outcome_before_agreement(next_dispatched, engine, cx)
+            }
             Ok(Some(next)) => {
-                let next = self.members.peers.with_moves(next, effective, &self.cx);
-                let status = match too_long(effective, &next, &self.cx) {
+                let next = self.peers.with_moves(next, effective, cx);
+                let status = match too_long(effective, &next, cx) {
                     Some(reason) => QuorumStatus::Failed(AdminOutcome::Refused(reason.into())),
                     None if is_forced => QuorumStatus::Confirmed,
-                    None => check.status(&self.engine, &next, &self.cx),
+                    None => check.status(engine, &next, cx),
                 };
                 match status {
-                    QuorumStatus::Confirmed => {
-                        self.await_applied_reports(&next);
-                        return self.step(Event::ChangeMembership {
-                            proposal: id,
-                            membership: next,
-                        });
-                    }
+                    QuorumStatus::Confirmed => return Some(AdminStep::Change(next)),
                     QuorumStatus::Pending => {
-                        if self
-                            .members
-                            .admin
-                            .checks
-                            .keep(check, effective, &next, &mut self.cx)
-                        {
-                            return;
+                        if self.admin.checks.keep(check, effective, &next, cx) {
+                            return None;
                         }
                         AdminOutcome::NotTaken
                     }
@@ -288,94 +247,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 } else {
                     None
                 };
-                if let Some(placement) = &mut self.placement
-                    && !self.members.admin.is_transferring
-                    && to.is_none_or(|to| to != self.cx.identity.node && effective.is_voter(to))
-                {
-                    placement.announce(to, MoveReason::Operator, &mut self.cx);
-                }
-                return self.transfer_leadership(id, to);
+                return Some(AdminStep::Transfer(to));
             }
             Err(reason) => AdminOutcome::Refused(reason.into()),
         };
-        self.members
-            .end_request(id, outcome, effective, &mut self.cx);
+        self.end_request(id, outcome, effective, cx);
+        None
     }
 
-    /// Makes the engine wait for the state machines of the new voters in `next`. Only the members
-    /// of a cluster with an ID send reports.
-    fn await_applied_reports(&mut self, next: &Membership) {
-        for &voter in next.voters() {
-            if self.cx.origin.get().is_some() && !self.engine.membership().is_voter(voter) {
-                self.learner_applied(voter, Index::ZERO);
-            }
-        }
-    }
-
-    /// Passes the applied index of a learner to the leader's engine.
-    pub(crate) fn learner_applied(&mut self, learner: NodeId, applied: Index) {
-        if mutated("node/promoted-before-applied") {
-            return;
-        }
-        if self.cx.leads() || Self::CHANGES_LEADERLESS {
-            self.engine.record_applied(learner, applied);
-        }
-    }
-
-    /// Sends the applied index to `peer`, if this node is a learner and `peer` is its leader. Each
-    /// report follows a message of the leader, so a lost report needs no timer, and a quiescent
-    /// group sends no reports. Without a leader, any member may execute the promotion.
-    #[cold]
-    pub(crate) fn report_applied(&mut self, peer: NodeId) {
-        if self.cx.engine_status.leader != Some(peer) && !Self::CHANGES_LEADERLESS {
-            return;
-        }
-        self.report_applied_at = self.cx.now + self.cx.config.heartbeat / 2;
-        let me = self.cx.identity.node;
-        let members = self.engine.membership();
-        if members.is_voter(me) || self.cx.origin.get().is_none() {
-            return;
-        }
-        let applied = self.apply.queue.applied();
-        if !Self::CHANGES_LEADERLESS {
-            return self.cx.send(peer, PeerMessage::Applied(applied));
-        }
-        if members.contains(me) {
-            for member in members.members().filter(|member| *member != me) {
-                self.cx.send(member, PeerMessage::Applied(applied));
-            }
-            self.learner_applied(me, applied);
-        }
-    }
-
-    /// Starts a leadership transfer if this node is the leader. Call it before a graceful stop.
-    /// [`is_quiet`](Self::is_quiet) returns `false` during the transfer, for at most one election
-    /// timeout.
-    pub fn hand_over(&mut self, now: Time) {
-        self.cx.now = now;
+    /// Records that this leader hands over before a stop. Returns whether to begin the transfer
+    /// now.
+    pub(crate) fn begin_hand_over<E: Engine>(&mut self, cx: &Context) -> bool {
         let mut can = E::CAPABILITIES.leadership_transfer;
         can &= !mutated("node/leaves-without-handing-over");
-        if let Some(placement) = &mut self.placement {
-            placement.stop();
-        }
         // The engine would refuse a second transfer, and that refusal would end the wait for the
         // first.
-        if can && self.cx.leads() && !self.members.admin.is_transferring {
-            self.members.admin.is_transferring = true;
-            if !self.members.peers.records.defer_transfer() {
-                self.transfer_leadership_to(None);
-            }
+        if can && cx.leads() && !self.admin.is_transferring {
+            self.admin.is_transferring = true;
+            return !self.peers.records.defer_transfer();
         }
-    }
-
-    /// Transfers leadership to `to`, or to the least impaired voter.
-    pub(crate) fn transfer_leadership_to(&mut self, to: Option<NodeId>) {
-        self.transfer_leadership(self.cx.proposal(AdminSequence::OwnTransfer.encode()), to);
-    }
-
-    fn transfer_leadership(&mut self, proposal: ProposalId, to: Option<NodeId>) {
-        self.members.admin.transfer_deadline = self.cx.now + self.cx.config.election_timeout_max;
-        self.order_successors();
-        self.step(Event::TransferLeadership { proposal, to });
+        false
     }
 }

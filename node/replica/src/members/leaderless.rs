@@ -11,80 +11,76 @@
 //!
 //! A *store* is a node's disk, identified by a random ID.
 
-use quorate_consensus_api::{Engine, Event, NodeId};
+use quorate_consensus_api::{Engine, Index, NodeId};
 
 use crate::cluster_version::{ClusterVersion, unreported_version};
-use crate::context::Contacts;
+use crate::context::{Contacts, Context};
+use crate::members::steady::WatchedMembers;
 use crate::message::admin_request::AdminOutcome;
-use crate::replica::Replica;
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Whether the engine changes its members without a leader.
-    pub(crate) const CHANGES_LEADERLESS: bool =
-        E::CAPABILITIES.membership_change && !E::CAPABILITIES.leader;
+/// Returns whether the engine `E` changes its members without a leader.
+pub(crate) const fn changes_leaderless<E: Engine>() -> bool {
+    E::CAPABILITIES.membership_change && !E::CAPABILITIES.leader
+}
 
-    /// Tells a new engine on which store it runs. A leaderless engine has no election that the
-    /// replica could withhold, so the engine itself must not act for a lost store.
-    pub(crate) fn report_own_store(&mut self) {
-        if Self::CHANGES_LEADERLESS {
-            let member = self.cx.identity.node;
-            let store = self.cx.identity.store;
-            self.step(Event::StoreMet { member, store });
-        }
-    }
+/// Returns whether `engine` reaches a quorum of voters.
+pub(crate) fn hears_quorum(engine: &impl Engine) -> bool {
+    let voters = engine.membership().voters().iter();
+    let heard = voters.filter(|voter| engine.is_reachable(**voter) == Some(true));
+    heard.count() >= engine.voters_needed()
+}
 
+impl<O: Clone> WatchedMembers<O> {
     /// Returns whether the members have agreed on a level at which the engine may change them.
-    pub(crate) fn may_change_members(&self) -> bool {
-        let agreed = self.members.versions.agreed;
-        !Self::CHANGES_LEADERLESS || agreed.covers(ClusterVersion::BASELINE)
+    pub(crate) fn may_change<E: Engine>(&self) -> bool {
+        let agreed = self.versions.agreed;
+        !changes_leaderless::<E>() || agreed.covers(ClusterVersion::BASELINE)
     }
 
-    /// Updates this member's [`Contacts`].
-    pub(crate) fn review_contacts(&mut self) {
-        if !Self::CHANGES_LEADERLESS {
-            return;
-        }
-        let voters = self.engine.membership().voters().iter();
-        let heard = voters.filter(|voter| self.engine.is_reachable(**voter) == Some(true));
-        let is_cut_off = !self.hears_quorum();
-        let addresses = &self.members.peers.discovery;
+    /// Returns the current [`Contacts`] of a member of a leaderless engine.
+    pub(crate) fn contacts<E: Engine>(
+        &self,
+        engine: &E,
+        cannot_write: impl Fn(NodeId) -> bool,
+        cx: &Context,
+    ) -> Contacts {
+        let voters = engine.membership().voters().iter();
+        let heard = voters.filter(|voter| engine.is_reachable(**voter) == Some(true));
+        let is_cut_off = !hears_quorum(engine);
+        let addresses = &self.peers.discovery;
         let hears_unreachable_voter = addresses.has_addresses()
-            && (heard.clone()).any(|voter| !addresses.reaches(*voter, &self.cx));
-        let is_member = self.cx.engine_status.leader.is_some();
-        let first = heard.copied().min_by_key(|voter| self.cannot_write(*voter));
+            && (heard.clone()).any(|voter| !addresses.reaches(*voter, cx));
+        let is_member = cx.engine_status.leader.is_some();
+        let first = heard.copied().min_by_key(|voter| cannot_write(*voter));
         let coordinator = first.filter(|_| is_member && !is_cut_off);
-        let maintains_members =
-            coordinator == Some(self.cx.identity.node) && self.may_change_members();
-        let contacts = Contacts {
+        let maintains_members = coordinator == Some(cx.identity.node) && self.may_change::<E>();
+        Contacts {
             is_cut_off,
             hears_unreachable_voter,
             coordinator,
             maintains_members,
-        };
-        if contacts != self.cx.contacts {
-            self.members.mark_unsteady();
-            self.cx.contacts = contacts;
         }
     }
 
-    /// Returns the coordinator, or the leader if the engine needs no coordinator.
-    pub const fn coordinator(&self) -> Option<NodeId> {
-        if Self::CHANGES_LEADERLESS {
-            self.cx.contacts.coordinator
-        } else {
-            self.cx.engine_status.leader
+    /// Records `contacts`. A change ends the steady state.
+    pub(crate) fn set_contacts(&mut self, contacts: Contacts, cx: &mut Context) {
+        if contacts != cx.contacts {
+            self.mark_unsteady();
+            cx.contacts = contacts;
         }
     }
 
     /// Returns the outcome of an admin request that arrives before
-    /// [`may_change_members`](Self::may_change_members).
-    pub(crate) fn outcome_before_agreement(&self) -> AdminOutcome {
-        let upgrade = self
-            .members
-            .versions
-            .upgrade(self.cx.identity.node, self.engine.membership());
+    /// [`may_change`](Self::may_change).
+    pub(super) fn outcome_before_agreement<E: Engine>(
+        &self,
+        next_dispatched: Index,
+        engine: &E,
+        cx: &Context,
+    ) -> AdminOutcome {
+        let upgrade = self.versions.upgrade(cx.identity.node, engine.membership());
         // After a restart, the agreement may be among the entries that are not dispatched yet.
-        let is_replaying = self.apply.queue.next() < self.cx.engine_status.last;
+        let is_replaying = next_dispatched < cx.engine_status.last;
         let silent = upgrade
             .behind
             .iter()

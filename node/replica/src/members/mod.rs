@@ -12,11 +12,13 @@
 
 pub(crate) mod admin_dedup;
 pub(crate) mod admin_requests;
+pub(crate) mod admission;
 pub(crate) mod bootstrap;
-mod changes;
+pub(crate) mod changes;
 pub(crate) mod handshake;
 pub(crate) mod joining;
-mod leaderless;
+pub(crate) mod leaderless;
+pub(crate) mod learners;
 pub(crate) mod readmission;
 pub(crate) mod removal;
 pub(crate) mod state_before_log;
@@ -52,7 +54,7 @@ pub(crate) struct Members<O> {
     handshakes: Handshakes,
     former_stores: FormerStores,
     /// Set during the bootstrap. Meanwhile the engine may be read, but gets no events.
-    pub(crate) bootstrap: Option<Box<Bootstrap<O>>>,
+    bootstrap: Option<Box<Bootstrap<O>>>,
     pub(crate) versions: Versions,
 }
 

@@ -97,24 +97,51 @@ impl<O: Clone> Members<O> {
         refused
     }
 
-    /// Returns whether messages from `store` count as messages of the member `from`. If not,
-    /// responds with the recorded store.
-    pub(crate) fn admits(
+    /// Returns whether messages from `store` count as messages of the member `from`.
+    pub(super) fn accepts(&self, from: NodeId, store: StoreId, effective: &Membership) -> bool {
+        let Some(known) = effective.store(from) else {
+            return true;
+        };
+        let mut is_accepted = known == store || self.is_ahead(from, store, known);
+        is_accepted |= mutated("node/any-disk-is-believed");
+        is_accepted
+    }
+
+    /// Accepts or refuses `store`, from which `from` has sent. Returns whether it is accepted.
+    pub(super) fn admits(
         &mut self,
         from: NodeId,
         store: StoreId,
         effective: &Membership,
         cx: &mut Context,
     ) -> bool {
-        let Some(known) = effective.store(from) else {
-            return true;
-        };
-        let mut is_accepted = known == store || self.is_ahead(from, store, known);
-        is_accepted |= mutated("node/any-disk-is-believed");
+        let is_accepted = self.accepts(from, store, effective);
         if is_accepted {
-            self.stores.refused.remove(&from);
-            return true;
+            self.accept_store(from, effective);
+        } else {
+            self.refuse_store(from, store, effective, cx);
         }
+        is_accepted
+    }
+
+    /// Forgets the refusal of another store of `from`, which has sent from an accepted store.
+    pub(crate) fn accept_store(&mut self, from: NodeId, effective: &Membership) {
+        if effective.store(from).is_some() {
+            self.stores.refused.remove(&from);
+        }
+    }
+
+    /// Lists `store` as rejected, and responds with the store that is recorded for `from`.
+    pub(crate) fn refuse_store(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        effective: &Membership,
+        cx: &mut Context,
+    ) {
+        let Some(known) = effective.store(from) else {
+            return;
+        };
         let verdict = StoreVerdict::KnownBy(known);
         self.send_hello(
             from,
@@ -132,7 +159,6 @@ impl<O: Clone> Members<O> {
         if self.stores.refused.insert(from, refusal) != Some(refusal) {
             cx.warn(refusal.to_string());
         }
-        false
     }
 
     /// Handles a peer's verdict outside the bootstrap. The verdict says what the peer has recorded

@@ -24,7 +24,7 @@ use crate::members::transport_peers::unknown_peers::UnknownPeers;
 #[derive(Debug)]
 pub(crate) struct TransportPeers {
     /// The membership that was last passed to the transport.
-    pub(crate) known: Membership,
+    pub(super) known: Membership,
     /// The newest membership in the log at startup, with its index. Peers are dialled at its
     /// addresses until that index is committed. Otherwise an engine that does not know the commit
     /// index yet could not reach them.
@@ -39,7 +39,7 @@ pub(crate) struct TransportPeers {
     /// Records the members' addresses in the log, while this node leads.
     pub(crate) records: AddressRecords,
     /// The peers that were added although the membership does not list them.
-    pub(crate) unknown: UnknownPeers,
+    pub(super) unknown: UnknownPeers,
 }
 
 impl TransportPeers {

@@ -8,36 +8,51 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::{Engine, NodeId, StoreId, Time};
+use quorate_consensus_api::{Message, NodeId, StoreId, Time};
 
+use crate::context::Context;
+use crate::members::versions::Versions;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::PeerMessage;
-use crate::replica::Replica;
 
 /// The peers whose messages are dropped.
-pub(super) type UnsupportedPeers = BTreeMap<NodeId, UnsupportedPeer>;
+#[derive(Default, Debug)]
+pub(crate) struct UnsupportedPeers {
+    peers: BTreeMap<NodeId, UnsupportedPeer>,
+}
 
 /// A peer that has shown an unsupported release.
 #[derive(Debug)]
-pub(super) struct UnsupportedPeer {
+struct UnsupportedPeer {
     /// The store that the release runs on. A process on another store is not refused.
     store: StoreId,
     /// The earliest time at which the peer is asked for its version again.
     query_at: Time,
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
+impl UnsupportedPeers {
+    /// Returns whether [`refuses`](Self::refuses) has to see a message.
+    #[inline]
+    pub(crate) fn may_refuse<M: Message>(
+        &self,
+        message: &PeerMessage<M>,
+        attachment: &Attachment,
+    ) -> bool {
+        !self.peers.is_empty() || message.is_of_unsupported_release(attachment)
+    }
+
     /// Returns whether to drop a message, because its sender runs an unsupported release.
     #[cold]
-    pub(super) fn refuses_release(
+    pub(crate) fn refuses<M: Message>(
         &mut self,
         from: NodeId,
         store: StoreId,
-        message: &PeerMessage<E::Message>,
+        message: &PeerMessage<M>,
         attachment: &Attachment,
+        versions: &Versions,
+        cx: &mut Context,
     ) -> bool {
-        let cx = &mut self.cx;
-        let peers = &mut self.unsupported_peers;
+        let peers = &mut self.peers;
         if message.is_of_unsupported_release(attachment) {
             let query_at = cx.now + cx.config.heartbeat;
             peers.insert(from, UnsupportedPeer { store, query_at });
@@ -63,7 +78,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 // The peer may have been upgraded, and its version may have been lost.
                 if peer.query_at <= cx.now {
                     peer.query_at = cx.now + cx.config.heartbeat;
-                    self.members.versions.send_version(from, true, cx);
+                    versions.send_version(from, true, cx);
                 }
                 true
             }

@@ -15,13 +15,13 @@ mod finalize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::{Membership, NodeId, Role, Time};
+use quorate_consensus_api::{Entry, Membership, NodeId, Role, Time};
 use quorate_serde_check::PayloadSchema;
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::context::Context;
 use crate::members::versions::command_schemas::CommandSchemas;
-use crate::message::peer_message::{NodeMessage, PeerMessage};
+use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
 use crate::message::running_version::RunningVersion;
 
 /// The version of this node, the agreed version, and the versions that other members have reported.
@@ -186,6 +186,32 @@ impl Versions {
             }
         }
         Some(lowest)
+    }
+
+    /// Returns a digest of this node's command schema and version.
+    pub(crate) fn program_digest(&self) -> u32 {
+        self.schemas.own_digest() ^ self.own.machine ^ self.own.core.reverse_bits()
+    }
+
+    /// Returns the response to a forwarded entry whose commands a member cannot decode.
+    #[inline]
+    pub(crate) fn refuse_forwarded(
+        &self,
+        from: NodeId,
+        entry: &Entry,
+        effective: &Membership,
+        cx: &mut Context,
+    ) -> Option<ForwardRefusal> {
+        if !self
+            .schemas
+            .is_unreadable(from, entry, cx.identity.node, effective)
+        {
+            return None;
+        }
+        // The schema exchange lets the sender learn which commands this node can decode, before it
+        // retries.
+        self.send_version(from, true, cx);
+        Some(ForwardRefusal::NotLeader)
     }
 }
 

@@ -9,8 +9,7 @@ use quorate_consensus_api::{
 };
 use quorate_mutation::mutated;
 
-use crate::context::outputs::Action;
-use crate::context::outputs::ApplyWork;
+use crate::context::outputs::{Action, ApplyWork};
 use crate::log::entry_blocks::{Block, OnDiskOnly};
 use crate::members::admin_requests::AdminRequests;
 use crate::message::attachment::Attachment;
@@ -27,7 +26,7 @@ pub(crate) struct OwnEntries<M> {
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Passes an event to the engine, and executes the resulting effects.
-    pub(crate) fn step(&mut self, event: Event<'_, E::Message>) {
+    pub(super) fn step(&mut self, event: Event<'_, E::Message>) {
         if self.stopped.is_some() || self.members.is_bootstrapping() {
             return;
         }
@@ -90,8 +89,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(mark) = self.effects.restore.take() {
             self.install_snapshot(mark);
         }
-        self.log.commit = self.log.commit.max(self.effects.committed);
-        self.requests.take_limits(&self.effects, self.log.commit);
+        self.log.commit_upto(self.effects.committed);
+        self.requests.take_limits(&self.effects, self.log.commit());
         self.execute_each(
             |effects| &mut effects.proposals,
             |replica, (id, end)| replica.proposal_outcome(id, end),
@@ -99,7 +98,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.execute_each(
             |effects| &mut effects.reads,
             |replica, (id, index)| {
-                replica.admin_read_ended(id, index.ok());
+                replica
+                    .members
+                    .admin_read_ended(replica.cx.now, id, index.ok());
                 replica.requests.read_ended(id, index, &mut replica.cx);
             },
         );
@@ -130,9 +131,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         *kind(&mut self.effects) = pending;
     }
 
+    /// Starts or delegates a snapshot transfer to `to`.
+    fn provide_snapshot(&mut self, to: NodeId) {
+        let peers = self.peer_progress();
+        self.transfers.provide(
+            to,
+            &peers,
+            self.log.compacted(),
+            self.engine.membership(),
+            &mut self.cx,
+        );
+    }
+
     /// Installs a snapshot from a peer, which replaces all entries up to its index.
     #[cold]
-    pub(crate) fn install_snapshot(&mut self, mark: SnapshotMark) {
+    pub(super) fn install_snapshot(&mut self, mark: SnapshotMark) {
         self.members
             .record_membership(self.cx.now, mark.index, mark.membership.clone());
         // The snapshot may contain proposals of its generation or an earlier generation. Those
@@ -140,10 +153,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.requests
             .proposals
             .end_covered_by_snapshot(mark.generation);
-        self.log.commit = self.log.commit.max(mark.index);
-        self.apply.snapshot = self.apply.snapshot.max(mark.index);
-        self.apply.queue.skip_to(mark.index);
-        self.apply.snapshot_times.restore_start = Some(self.moment());
+        self.log.commit_upto(mark.index);
+        self.apply.begin_restore(mark.index, &self.log, &self.cx);
         self.out.apply.push(ApplyWork::Restore(mark));
     }
 
@@ -196,7 +207,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         } else if first == Index(1) && self.needs_a_snapshot(to) {
             self.apply.queue.replace_first_entry();
         } else if !self.cx.large_paths.is_in_transit(to, first) {
-            self.record_assertion(to, &outgoing.message);
+            self.rollback.record_assertion(
+                to,
+                &outgoing.message,
+                &self.engine,
+                &self.log,
+                &mut self.cx,
+            );
             self.cx
                 .send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);
             self.cx.large_paths.record_entries(to, first, last);
@@ -219,14 +236,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         {
             return self.log.writes.hold(seq, outgoing);
         }
-        self.record_assertion(outgoing.to, &outgoing.message);
+        self.rollback.record_assertion(
+            outgoing.to,
+            &outgoing.message,
+            &self.engine,
+            &self.log,
+            &mut self.cx,
+        );
         self.cx.send_engine_message(outgoing);
     }
 
     /// Sends the held messages whose writes are durable. Drops those whose assertion is no longer
     /// true.
     #[inline]
-    pub(crate) fn release_held(&mut self) {
+    pub(super) fn release_held(&mut self) {
         if self.log.writes.may_release() {
             self.send_released();
         }
@@ -237,7 +260,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let mut still_true = self.engine.still_true(&held.message);
             still_true |= mutated("node/held-message-sent-though-overwritten");
             if still_true {
-                self.record_assertion(held.to, &held.message);
+                self.rollback.record_assertion(
+                    held.to,
+                    &held.message,
+                    &self.engine,
+                    &self.log,
+                    &mut self.cx,
+                );
                 self.cx.send_engine_message(held);
             }
         }

@@ -1,28 +1,28 @@
-//! Dispatches transport events and peer messages to the parts of a [`Replica`].
-//!
-//! Each frame names its sender's *store*: the random ID of the sender's disk. Most messages count
-//! only if that store belongs to this cluster, and the membership records no other store for the
-//! sender. In the handshake, a *hello* identifies the sender's cluster, and a *verdict* says which
-//! store the sender has recorded for the receiver.
-//!
-//! A *generation* is a term or a ballot. An *incarnation* is one run of a node. The members are
-//! *steady* while their upkeep has no work and no timer.
+//! Routes transport events and peer messages to the parts of a [`Replica`].
 
+use bytes::Bytes;
 use quorate_consensus_api::{
-    Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, Role, StoreId, Time,
-    TransportEvent,
+    Engine, Entry, Event, Frame, Generation, Index, LogTime, Membership, NodeId, ProposalId,
+    SendError, SnapshotMark, StoreId, Time, TransportEvent,
 };
-use quorate_mutation::mutated;
 
+use crate::cluster_version::ClusterVersion;
 use crate::context::outputs::Chunk;
+use crate::large_frames::probe_acknowledged;
+use crate::log_time::with_log_time;
+use crate::members::admission::{Admission, Response, Sender, admission};
 use crate::members::handshake::Relation;
+use crate::members::learners::learner_applied;
 use crate::message::attachment::Attachment;
 use crate::message::hello::Hello;
-use crate::message::peer_message::{ForwardRefusal, PeerMessage};
+use crate::message::peer_message::{
+    ClockMessage, ForwardRefusal, PeerMessage, StoreVerdict, TransferProgress,
+};
+use crate::message::placement::PlacementMessage;
 use crate::message::running_version::RunningVersion;
 use crate::replica::Replica;
-use crate::replica::proposing::read_event;
 use crate::requests::forwarding::refuse;
+use crate::requests::proposing::read_event;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles an event from the transport.
@@ -38,7 +38,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         match arrival {
             TransportEvent::Frame { from, frame } => self.handle_frame(from, frame),
-            TransportEvent::Connected(peer) if self.members.bootstrap.is_some() => {
+            TransportEvent::Connected(peer) if self.members.is_bootstrapping() => {
                 self.members.query_store(peer, &mut self.cx);
             }
             TransportEvent::Connected(peer) => {
@@ -61,7 +61,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.requests.forwarding.set_unreachable(peer, &self.cx);
                 self.members.versions.peer_unreachable(now, peer);
                 self.members.peers.records.peer_unreachable(peer);
-                self.forget_other_store(peer);
+                self.health.forget_other_store(peer);
                 self.cx.large_paths.close(peer, &mut self.cx.frames);
                 self.step(Event::Unreachable(peer));
             }
@@ -69,7 +69,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             TransportEvent::Transmitting(peer) => {
                 let silence_max = self.cx.config.request_timeout;
                 self.engine.record_transmission(now, peer, silence_max);
-                self.renew_announcement(peer);
+                self.large_frames.transit.renew(peer, &self.cx);
             }
             TransportEvent::Refused { reason, .. } => self.cx.warn(reason),
             TransportEvent::UnknownPeer { peer, address } => {
@@ -80,12 +80,53 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     &mut self.cx,
                 );
             }
-            _ => {}
+            _ => {} // `TransportEvent` is not exhaustive
         }
     }
 
-    /// Decodes a frame from `from`, and dispatches its message.
-    pub(super) fn handle_frame(&mut self, from: NodeId, frame: Frame) {
+    /// Reports that the transport rejected a frame from
+    /// [`Outputs::frames`](crate::Outputs::frames). `forwards` is the sequence number of the
+    /// proposal that the frame forwards, if any.
+    pub fn not_sent(&mut self, now: Time, to: NodeId, forwards: Option<u64>, error: SendError) {
+        self.cx.now = now;
+        self.rollback.resend_history(to);
+        if let Some(sequence) = forwards {
+            self.requests
+                .forward_not_sent(to, sequence, error, &self.cx);
+        } else if error == SendError::TooLarge {
+            self.cx.warn(format!(
+                "a frame for node {to} was dropped: the transport refused it as too large"
+            ));
+        } else if error == SendError::Full {
+            self.step(Event::Unreachable(to));
+        }
+    }
+
+    /// Reports that the transport refused a frame of `bytes` bytes as too large. The frame forwards
+    /// no proposal.
+    pub fn frame_too_large(&mut self, now: Time, to: NodeId, bytes: usize) {
+        self.cx.now = now;
+        self.frame_limit.record_refused(to, bytes, &mut self.cx);
+    }
+
+    /// Handles the last heartbeat of a quiescent leader like a delayed frame. Drops the response,
+    /// because it would wake the leader.
+    pub fn handle_leader_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
+        self.cx.now = now;
+        let sent = self.cx.frames.len();
+        self.handle_frame(
+            from,
+            Frame {
+                head,
+                body: Bytes::new(),
+            },
+        );
+        self.cx.frames.truncate(sent);
+        self.rollback.resend_history(from);
+    }
+
+    /// Decodes a frame from `from`, and dispatches its message if it is admitted.
+    fn handle_frame(&mut self, from: NodeId, frame: Frame) {
         let (store, message, attachment) = match PeerMessage::from_frame(frame) {
             Ok(opened) => opened,
             Err(error) => {
@@ -94,87 +135,256 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .warn(format!("node {from} sent an invalid frame: {error}"));
             }
         };
-        let may_be_unsupported =
-            !self.unsupported_peers.is_empty() || message.is_of_unsupported_release(&attachment);
-        if may_be_unsupported && self.refuses_release(from, store, &message, &attachment) {
+        let cx = &mut self.cx;
+        let unsupported = &mut self.unsupported_peers;
+        if unsupported.may_refuse(&message, &attachment)
+            && unsupported.refuses(
+                from,
+                store,
+                &message,
+                &attachment,
+                &self.members.versions,
+                cx,
+            )
+        {
             return;
         }
-        match message {
-            PeerMessage::Engine(message)
-                if self.members.is_steady()
-                    && self.engine.membership().store(from) == Some(store) =>
-            {
-                self.handle_engine_message(from, store, message, attachment); // the common case
+        let effective = self.engine.membership();
+        let sender = self.members.sender(from, store, effective, cx);
+        match admission(&message, store, sender) {
+            Admission::Member => {
+                if sender != Sender::Steady {
+                    self.members.accept_store(from, effective);
+                    self.record_store(from, store);
+                }
+                self.dispatch(from, store, message, attachment);
             }
-            message => self.handle_unchecked_message(from, store, message, attachment),
+            Admission::Discovery | Admission::Handshake => {
+                self.dispatch(from, store, message, attachment);
+            }
+            Admission::Drop(Response::Nothing) => {}
+            Admission::Drop(Response::Verdict) => {
+                self.members.refuse_store(from, store, effective, cx);
+            }
+            Admission::Drop(Response::Query) => self.members.query_store(from, cx),
+            Admission::Drop(Response::QueryAndReject(generation)) => {
+                self.members.query_store(from, cx);
+                self.refuse_forwarded(generation, from, attachment);
+            }
         }
     }
 
-    /// Handles a message from a store that has not been checked yet.
-    fn handle_unchecked_message(
+    /// Passes an admitted message to its part.
+    fn dispatch(
         &mut self,
         from: NodeId,
         store: StoreId,
         message: PeerMessage<E::Message>,
-        attachment: Attachment,
+        body: Attachment,
     ) {
-        let effective = self.engine.membership();
+        use PeerMessage as M;
+
         let cx = &mut self.cx;
+        let members = &mut self.members;
+        let requests = &mut self.requests;
+        let engine = &mut self.engine;
         match message {
-            PeerMessage::StoreQuery | PeerMessage::Hello | PeerMessage::StoreVerdict { .. } => {
-                self.record_handshake_store(from, store);
-                match Hello::decode(attachment) {
-                    Ok(hello) => self.handle_handshake_message(from, store, &message, hello),
-                    Err(_) => {
-                        self.cx.warn(format!(
-                            "node {from} sent an invalid frame: its hello is cut short"
-                        ));
-                    }
+            M::Engine(message) => self.handle_engine_message(from, store, message, body),
+            M::Forward { generation } => self.handle_forward(generation, from, body),
+            M::ForwardRefused {
+                incarnation,
+                sequence,
+                reason,
+            } => requests.forward_refused(from, incarnation, sequence, reason, cx),
+            M::Read {
+                incarnation,
+                id,
+                lease,
+            } => {
+                let id = requests.reads.begin_remote(from, incarnation, id);
+                self.step(read_event(id, lease));
+            }
+            M::ReadResponse {
+                incarnation,
+                id,
+                index,
+            } => requests.read_response_received(incarnation, id, index, cx),
+            M::Clocks(message) => self.clocks_received(from, message),
+            M::AdminRequest {
+                generation,
+                incarnation,
+                sequence,
+                request,
+            } => {
+                let proposal = ProposalId {
+                    node: from,
+                    incarnation,
+                    sequence,
+                };
+                self.handle_forwarded_admin_request(generation, proposal, &request);
+            }
+            M::AdminRequestEnded {
+                incarnation,
+                sequence,
+                outcome,
+            } => {
+                if incarnation == cx.identity.incarnation {
+                    members.admin_request_ended(sequence, outcome, cx);
                 }
             }
-            PeerMessage::StateChecksum => {}
-            // States of another store than the sender's are what the sender has seen of this node.
-            PeerMessage::DurableStates { of } if of != store => {
-                self.seen_state_received(from, of, attachment);
+            M::Chunk {
+                mark,
+                total,
+                offset,
+            } => self.chunk_received(from, store, mark, total, offset, body),
+            M::ChunkAck { index, offset } => self.chunk_acknowledged(from, index, offset),
+            M::SnapshotDelegated { to, least } => self.snapshot_delegated(from, to, least),
+            M::SnapshotProgress { to, progress } => self.transfer_progressed(from, to, progress),
+            M::StoreQuery | M::Hello | M::StoreVerdict { .. } => {
+                self.handle_handshake_message(from, store, &message, body);
             }
-            PeerMessage::Readmit { lost } => self.members.readmit(from, lost, store, effective, cx),
-            _ if self.members.is_steady() && effective.store(from) == Some(store) => {
-                self.handle_member_message(from, store, message, attachment);
+            M::Readmit { lost } => members.readmit(from, lost, store, engine.membership(), cx),
+            M::DurableStates { of } if of != store => self.seen_state_received(from, of, body),
+            M::DurableStates { .. } => self
+                .rollback
+                .history_received(from, store, body, engine, cx),
+            M::Applied(index) => learner_applied(from, index, engine, cx),
+            M::MembersWanted => members.peers.send_addresses(from, engine.membership(), cx),
+            M::Members(known) => {
+                let effective = engine.membership();
+                members
+                    .peers
+                    .addresses_received(from, &known, effective, cx);
             }
-            // A store that is still bootstrapping ignores the messages between members.
-            _ if self.members.bootstrap.is_some() => {}
-            message if self.members.is_of_cluster(from, store, effective, cx) => {
-                if self.members.admits(from, store, effective, cx) {
-                    self.record_store(from, store);
-                    self.handle_member_message(from, store, message, attachment);
-                }
-            }
-            message => {
-                if !message.is_discovery() {
-                    self.members.query_store(from, cx);
-                }
-                if let PeerMessage::Forward { generation } = message
-                    && effective.contains(from)
-                    && effective.store(from).is_none()
-                {
-                    return self.refuse_forwarded(generation, from, attachment);
-                }
-                // A new node needs the addresses of the members before it can be added.
-                if message.is_discovery() && effective.store(from).is_none() {
-                    self.handle_member_message(from, store, message, attachment);
-                }
-            }
+            M::PayloadSchema(form) => members.versions.schemas.record_schema(cx.now, from, form),
+            M::Version { version, asks } => self.version_received(from, version, asks, body),
+            M::Placement(message) => self.placement_received(from, message),
+            M::Impaired(impairment) => self.succession.report_received(from, impairment),
+            M::HealthQuery { check_id } => self.health.query_received(from, check_id, cx),
+            M::HealthReport { check_id } => self.health.report_received(from, check_id, body, cx),
+            M::Probe(id) => self.large_frames.probe_received(from, id, &self.log),
+            M::ProbeAck(id) => probe_acknowledged(from, id, cx),
+            M::InTransit(index) => self.large_frames.transit.record(from, index, engine, cx),
+            M::StateChecksum => {} // never admitted
         }
     }
 
-    /// Handles a handshake message, with the sender's hello.
+    /// Passes a message and its entries to the engine. Drops it if the sender is suspected of a
+    /// rollback, or if the disk is full.
+    fn handle_engine_message(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        message: E::Message,
+        attachment: Attachment,
+    ) {
+        if !self
+            .rollback
+            .record_asserted_state(from, store, &message, &self.engine, &mut self.cx)
+        {
+            return;
+        }
+        if attachment.len() == 0 {
+            self.step(Event::Message {
+                from,
+                message,
+                entries: &mut [],
+            });
+        } else if let Some(mut entries) = self.decode(from, attachment) {
+            if self.log.disk_space.can_accept(&entries) {
+                self.step(Event::Message {
+                    from,
+                    message,
+                    entries: &mut entries,
+                });
+            }
+            self.buffers.entries = entries;
+        }
+        if self.learner_reports.is_due(self.cx.now) && E::CAPABILITIES.membership_change {
+            let applied = self.apply.queue.applied();
+            self.learner_reports
+                .report(from, applied, &mut self.engine, &mut self.cx);
+        }
+    }
+
+    /// Handles the proposals in a `Forward` message.
+    fn handle_forward(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
+        if let Some(mut entries) = self.decode(from, attachment) {
+            for entry in entries.drain(..) {
+                self.handle_forwarded_proposal(generation, from, entry);
+            }
+            self.buffers.entries = entries;
+        }
+    }
+
+    /// Proposes a forwarded entry, unless a part refuses it.
+    fn handle_forwarded_proposal(&mut self, generation: Generation, from: NodeId, entry: Entry) {
+        let cx = &mut self.cx;
+        let effective = self.engine.membership();
+        let Some(time) = self.requests.consider_forwarded(
+            generation,
+            from,
+            &entry,
+            effective,
+            &self.log_clock,
+            cx,
+        ) else {
+            return;
+        };
+        let is_full = self.log.disk_space.is_full();
+        let refusal = self
+            .members
+            .versions
+            .refuse_forwarded(from, &entry, effective, cx)
+            .or_else(|| self.frame_limit.refusal(&entry))
+            .or(is_full.then_some(ForwardRefusal::StorageFull));
+        if let Some(reason) = refusal {
+            return refuse(entry.proposal, reason, cx);
+        }
+        self.placement.count_writes(&entry);
+        self.step(Event::Propose(with_log_time(entry, time)));
+    }
+
+    /// Rejects the proposals of a new member that arrived before its handshake. The member retries
+    /// a proposal only after a rejection.
+    fn refuse_forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
+        // An earlier incarnation of this node may have accepted a copy of the frame.
+        if !self.cx.has_led(generation) {
+            return;
+        }
+        let entries = self.decode(from, attachment).unwrap_or_default();
+        self.requests
+            .refuse_forwarded(from, entries, self.engine.membership(), &mut self.cx);
+    }
+
+    /// Decodes and verifies the entries of a message. Returns `None` if an entry is corrupt, so
+    /// that the frame counts as lost.
+    pub(super) fn decode(&mut self, from: NodeId, attachment: Attachment) -> Option<Vec<Entry>> {
+        let mut entries = std::mem::take(&mut self.buffers.entries);
+        entries.clear();
+        if let Err(error) = attachment.entries(&mut entries) {
+            self.cx
+                .warn(format!("node {from} sent a damaged entry: {error}"));
+            return None;
+        }
+        Some(entries)
+    }
+
+    /// Handles a handshake message, whose attachment is the sender's hello.
     fn handle_handshake_message(
         &mut self,
         from: NodeId,
         store: StoreId,
         message: &PeerMessage<E::Message>,
-        hello: Option<Hello>,
+        attachment: Attachment,
     ) {
+        self.health
+            .record_handshake_store(from, store, self.engine.membership(), &self.cx);
+        let Ok(hello) = Hello::decode(attachment) else {
+            return self.cx.warn(format!(
+                "node {from} sent an invalid frame: its hello is cut short"
+            ));
+        };
         if let PeerMessage::StoreVerdict { asked, verdict } = *message
             && let Some(hello) = hello
         {
@@ -203,268 +413,222 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// On a leader or peer, records the store of a member whose store is not in the membership yet.
-    pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
-        let members = self.engine.membership();
-        let proposes = matches!(self.cx.engine_status.role, Role::Leader | Role::Peer);
-        if !proposes || members.store(member).is_some() || !self.may_change_members() {
-            return; // the common case
-        }
-        let records_stores = members.store(self.cx.identity.node).is_some();
-        if members.contains(member) && records_stores && store != StoreId::default() {
-            self.step(Event::StoreMet { member, store });
-        }
-    }
-
-    /// Handles a message from an accepted store of a member.
-    fn handle_member_message(
+    /// Handles a peer's hello and its optional verdict. Returns the result of the handshake.
+    fn hello_received(
         &mut self,
-        from: NodeId,
+        peer: NodeId,
         store: StoreId,
-        message: PeerMessage<E::Message>,
-        attachment: Attachment,
-    ) {
-        let own_incarnation = self.cx.identity.incarnation;
-        let cx = &mut self.cx;
-        match message {
-            PeerMessage::Engine(message) => {
-                self.handle_engine_message(from, store, message, attachment);
-            }
-            PeerMessage::Forward { generation } => {
-                self.handle_forward(generation, from, attachment);
-            }
-            PeerMessage::ForwardRefused {
-                incarnation,
-                sequence,
-                reason,
-            } => {
-                if incarnation == own_incarnation {
-                    self.requests.forward_refused(from, sequence, reason, cx);
-                }
-            }
-            PeerMessage::Read {
-                incarnation,
-                id,
-                lease,
-            } => {
-                let id = self.requests.reads.begin_remote(from, incarnation, id);
-                self.step(read_event(id, lease));
-            }
-            PeerMessage::Clocks(message) => self.clocks_received(from, message),
-            PeerMessage::ReadResponse {
-                incarnation,
-                id,
-                index,
-            } => {
-                // A response to an earlier incarnation of this node must not complete a read of
-                // this incarnation.
-                let mut is_for_this_incarnation = incarnation == own_incarnation;
-                is_for_this_incarnation |= mutated("node/response-to-earlier-incarnation");
-                if is_for_this_incarnation {
-                    self.requests
-                        .reads
-                        .response_received(self.cx.now, id, index);
-                }
-            }
-            PeerMessage::AdminRequest {
-                generation,
-                incarnation,
-                sequence,
-                request,
-            } => {
-                let proposal = ProposalId {
-                    node: from,
-                    incarnation,
-                    sequence,
-                };
-                self.handle_forwarded_admin_request(generation, proposal, &request);
-            }
-            PeerMessage::AdminRequestEnded {
-                incarnation,
-                sequence,
-                outcome,
-            } => {
-                if incarnation == own_incarnation {
-                    self.members.admin_request_ended(sequence, outcome, cx);
-                }
-            }
-            PeerMessage::Chunk { .. }
-            | PeerMessage::ChunkAck { .. }
-            | PeerMessage::SnapshotDelegated { .. }
-            | PeerMessage::SnapshotProgress { .. } => {
-                self.handle_transfer_message(from, store, message, attachment);
-            }
-            PeerMessage::DurableStates { .. } => self.history_received(from, store, attachment),
-            PeerMessage::Applied(index) => self.learner_applied(from, index),
-            PeerMessage::MembersWanted
-            | PeerMessage::Members(_)
-            | PeerMessage::PayloadSchema(_)
-            | PeerMessage::Version { .. } => {
-                self.handle_discovery_message(from, message, attachment);
-            }
-            PeerMessage::Placement(message) => self.placement_received(from, message),
-            PeerMessage::Impaired(impairment) => self.succession.reports.record(from, impairment),
-            PeerMessage::HealthQuery { check_id } => self.health_query_received(from, check_id),
-            PeerMessage::HealthReport { check_id } => {
-                self.health_report_received(from, check_id, &attachment.into_bytes());
-            }
-            PeerMessage::Probe(id) => self.probe_received(from, id),
-            PeerMessage::ProbeAck(id) => self.probe_acknowledged(from, id),
-            PeerMessage::InTransit(index) => self.transit_announced(from, index),
-            PeerMessage::StoreQuery
-            | PeerMessage::Hello
-            | PeerMessage::StoreVerdict { .. }
-            | PeerMessage::StateChecksum
-            | PeerMessage::Readmit { .. } => {} // handled in `handle_unchecked_message`
+        hello: Option<Hello>,
+        verdict: Option<StoreVerdict>,
+    ) -> Relation {
+        if self.members.is_bootstrapping() {
+            return Relation::Undecided;
         }
-    }
-
-    /// Handles a member's message about a snapshot transfer. Ignores any other message.
-    fn handle_transfer_message(
-        &mut self,
-        from: NodeId,
-        store: StoreId,
-        message: PeerMessage<E::Message>,
-        attachment: Attachment,
-    ) {
-        let cx = &mut self.cx;
-        match message {
-            PeerMessage::Chunk {
-                mark,
-                total,
-                offset,
-            } => {
-                let chunk = Chunk {
-                    mark,
-                    total,
-                    offset,
-                    bytes: attachment.into_bytes(),
-                };
-                self.transfers
-                    .receive(from, store, chunk, self.log.commit, cx);
-            }
-            PeerMessage::ChunkAck { index, offset } => self.chunk_acknowledged(from, index, offset),
-            PeerMessage::SnapshotDelegated { to, least } => {
-                self.snapshot_delegated(from, to, least);
-            }
-            PeerMessage::SnapshotProgress { to, progress } => {
-                if let Some(upto) = self.transfers.handle_progress(from, to, progress, cx) {
-                    self.snapshot_sent(to, Some(upto));
-                }
-            }
-            _ => {}
-        }
-    }
-
-    /// Handles a message about addresses, versions or command schemas. Ignores any other message.
-    fn handle_discovery_message(
-        &mut self,
-        from: NodeId,
-        message: PeerMessage<E::Message>,
-        attachment: Attachment,
-    ) {
         let effective = self.engine.membership();
-        let cx = &mut self.cx;
-        match message {
-            PeerMessage::MembersWanted => self.members.peers.send_addresses(from, effective, cx),
-            PeerMessage::Members(members) => {
-                self.members
-                    .peers
-                    .addresses_received(from, &members, effective, cx);
+        let was_known = self.members.is_of_cluster(peer, store, effective, &self.cx);
+        let relation =
+            self.members
+                .hello_received(peer, store, hello, verdict, effective, &mut self.cx);
+        self.store_origin();
+        if relation == Relation::SameCluster && !was_known {
+            self.record_store(peer, store);
+            if self.cx.engine_status.leader == Some(self.cx.identity.node) {
+                // The peer has dropped all messages that it received before the handshake.
+                self.step(Event::Connected(peer));
             }
-            PeerMessage::PayloadSchema(schema) => {
-                self.members
-                    .versions
-                    .schemas
-                    .record_schema(cx.now, from, schema);
+        }
+        relation
+    }
+
+    /// Handles a peer's verdict, which says whether the peer has recorded `asked` as this node's
+    /// store. `store` is the peer's own store.
+    fn verdict_received(
+        &mut self,
+        peer: NodeId,
+        store: StoreId,
+        asked: StoreId,
+        verdict: StoreVerdict,
+        hello: Hello,
+    ) {
+        if asked != self.cx.identity.store {
+            return; // for an earlier store, or for a copy of this node
+        }
+        if !self.members.is_bootstrapping() {
+            let relation = self.hello_received(peer, store, Some(hello), Some(verdict));
+            return self.members.verdict_for_member(
+                peer,
+                store,
+                verdict,
+                relation,
+                self.engine.membership(),
+                &mut self.cx,
+            );
+        }
+        if self.members.verdict_in_bootstrap(
+            peer,
+            store,
+            verdict,
+            hello,
+            self.engine.membership(),
+            &mut self.cx,
+        ) {
+            if let Some(origin) = hello.origin {
+                self.cx.origin.shared.get_or_init(|| origin);
             }
-            PeerMessage::Version { version, asks } => {
-                let Some(running) = RunningVersion::decode(attachment) else {
-                    return cx.warn(format!(
-                        "node {from} sent an invalid frame: its version is cut short"
-                    ));
-                };
-                self.members
-                    .versions
-                    .record_report(from, version, running, asks, cx);
-                self.forget_other_store(from);
-            }
-            _ => {}
+            self.become_member(Membership::default());
         }
     }
 
-    /// Passes a message and its entries to the engine. Drops it if the sender is suspected of a
-    /// rollback, or if the disk is full.
-    fn handle_engine_message(
+    /// Handles the highest state that `peer` has seen of `store`. Stops this node if its history
+    /// does not explain that state.
+    #[cold]
+    fn seen_state_received(&mut self, peer: NodeId, store: StoreId, body: Attachment) {
+        if self.stopped.is_some() {
+            return;
+        }
+        if let Some(cause) = self.rollback.seen_state_received(
+            peer,
+            store,
+            body,
+            &self.engine,
+            &mut self.log,
+            &mut self.cx,
+        ) {
+            self.effects.write(self.cx.origin.rollback_write());
+            self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+            self.out.write = Some(self.log.writes.last_write(self.out.write.take()));
+            self.stop(cause);
+        }
+    }
+
+    /// Handles the version that `from` offers. The attachment is the version that it runs.
+    fn version_received(
+        &mut self,
+        from: NodeId,
+        version: ClusterVersion,
+        asks: bool,
+        attachment: Attachment,
+    ) {
+        let Some(running) = RunningVersion::decode(attachment) else {
+            return self.cx.warn(format!(
+                "node {from} sent an invalid frame: its version is cut short"
+            ));
+        };
+        self.members
+            .versions
+            .record_report(from, version, running, asks, &mut self.cx);
+        self.health.forget_other_store(from);
+    }
+
+    /// Handles a clock query or reading. If this node is the leader and its clock is skewed,
+    /// transfers leadership to the sender.
+    fn clocks_received(&mut self, from: NodeId, message: ClockMessage) {
+        if !self.members.admin.checks.is_empty() {
+            self.members.admin.checks.receive(from, message, &self.cx);
+        }
+        self.placement
+            .clock_message_received(from, message, &self.cx);
+        let can_transfer = E::CAPABILITIES.leadership_transfer
+            && !self.members.admin.is_transferring
+            && self.ranking().is_fit(from);
+        let members = self.engine.membership();
+        if self
+            .log_clock
+            .handle_message(from, message, members, can_transfer, &mut self.cx)
+        {
+            self.transfer_leadership_to(Some(from));
+        }
+    }
+
+    /// Handles a placement message from a member.
+    #[cold]
+    fn placement_received(&mut self, from: NodeId, message: PlacementMessage) {
+        match message {
+            PlacementMessage::Report {
+                generation,
+                report,
+                last_move,
+            } => {
+                if !E::CAPABILITIES.leadership_transfer || !self.cx.leads_in(generation) {
+                    return;
+                }
+                let ranking = self.ranking();
+                let reason = self.placement.report_received(
+                    from,
+                    report,
+                    last_move,
+                    ranking,
+                    &self.engine,
+                    &mut self.cx,
+                );
+                // After a refusal, the next report causes another attempt.
+                if let Some(reason) = reason
+                    && !self.members.admin.is_busy()
+                    && self.try_transfer(Some(from))
+                {
+                    self.placement.record_transfer(from, reason, &mut self.cx);
+                }
+            }
+            PlacementMessage::Status { generation, status } => self
+                .placement
+                .status_received(from, generation, status, &self.cx),
+            PlacementMessage::Transfer {
+                generation,
+                to,
+                reason,
+            } => self
+                .placement
+                .transfer_announced(from, generation, to, reason, &self.cx),
+        }
+    }
+
+    /// Handles the chunk at `offset` of a snapshot of `total` bytes.
+    fn chunk_received(
         &mut self,
         from: NodeId,
         store: StoreId,
-        message: E::Message,
+        mark: SnapshotMark,
+        total: u64,
+        offset: u64,
         attachment: Attachment,
     ) {
-        if !self.record_asserted_state(from, store, &message) {
-            return;
-        }
-        if attachment.len() == 0 {
-            self.step(Event::Message {
-                from,
-                message,
-                entries: &mut [],
-            });
-        } else if let Some(mut entries) = self.decode(from, attachment) {
-            if self.log.disk_space.can_accept(&entries) {
-                self.step(Event::Message {
-                    from,
-                    message,
-                    entries: &mut entries,
-                });
-            }
-            self.buffers.entries = entries;
-        }
-        if self.cx.now >= self.report_applied_at && E::CAPABILITIES.membership_change {
-            self.report_applied(from);
+        let chunk = Chunk {
+            mark,
+            total,
+            offset,
+            bytes: attachment.into_bytes(),
+        };
+        self.transfers
+            .receive(from, store, chunk, self.log.commit(), &mut self.cx);
+    }
+
+    /// Handles a peer's acknowledgement of a snapshot chunk.
+    fn chunk_acknowledged(&mut self, from: NodeId, index: Index, offset: u64) {
+        if self.transfers.handle_ack(from, index, offset, &mut self.cx) {
+            self.transfers.failures.clear();
+            self.end_transfer(from, Some(index));
         }
     }
 
-    /// Handles the proposals in a `Forward` message.
-    fn handle_forward(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
-        if let Some(mut entries) = self.decode(from, attachment) {
-            for entry in entries.drain(..) {
-                self.handle_forwarded_proposal(generation, from, entry);
-            }
-            self.buffers.entries = entries;
-        }
+    /// Handles a request to send `to` a snapshot that reaches index `least`.
+    fn snapshot_delegated(&mut self, leader: NodeId, to: NodeId, least: Index) {
+        self.transfers.delegated(
+            leader,
+            to,
+            least,
+            self.engine.membership(),
+            &mut self.apply,
+            &mut self.cx,
+        );
     }
 
-    /// Rejects the proposals of a new member that arrived before its handshake. The member retries
-    /// a proposal only after a rejection.
-    fn refuse_forwarded(&mut self, generation: Generation, from: NodeId, attachment: Attachment) {
-        // An earlier incarnation of this node may have accepted a copy of the frame.
-        if !self.cx.has_led(generation) {
-            return;
+    /// Handles a follower's report on the transfer to `to` that this node has delegated.
+    fn transfer_progressed(&mut self, by: NodeId, to: NodeId, progress: TransferProgress) {
+        if let Some(upto) = self
+            .transfers
+            .handle_progress(by, to, progress, &mut self.cx)
+        {
+            self.snapshot_sent(to, Some(upto));
         }
-        for Entry { proposal, .. } in self.decode(from, attachment).unwrap_or_default() {
-            if proposal.node == from
-                && self
-                    .requests
-                    .forwarding
-                    .is_new(proposal, self.engine.membership())
-            {
-                refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
-            }
-        }
-    }
-
-    /// Decodes and verifies the entries of a message. Returns `None` if an entry is corrupt, so
-    /// that the frame counts as lost.
-    pub(crate) fn decode(&mut self, from: NodeId, attachment: Attachment) -> Option<Vec<Entry>> {
-        let mut entries = std::mem::take(&mut self.buffers.entries);
-        entries.clear();
-        if let Err(error) = attachment.entries(&mut entries) {
-            self.cx
-                .warn(format!("node {from} sent a damaged entry: {error}"));
-            return None;
-        }
-        Some(entries)
     }
 }

@@ -8,13 +8,15 @@ mod backlog;
 pub(crate) mod forwarding;
 pub(crate) mod freshness;
 pub(crate) mod proposals;
+pub(crate) mod proposing;
 pub(crate) mod queue;
 pub(crate) mod reads;
 pub(crate) mod stage;
 pub(crate) mod waiting_list;
 
 use quorate_consensus_api::{
-    Effects, Error, Generation, Identity, Index, NodeId, Outcome, ReadId, Refusal,
+    Effects, Error, Generation, Identity, Incarnation, Index, NodeId, Outcome, ReadId, Refusal,
+    Time,
 };
 use quorate_mutation::mutated;
 
@@ -23,8 +25,10 @@ use self::proposals::{Proposals, TIMED_OUT};
 use self::reads::Reads;
 use crate::config::NodeConfig;
 use crate::context::Context;
+use crate::format::reserved_sessions::time_tick;
 use crate::frame_limit::too_large_for_leader;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
+use crate::requests::proposals::InternalProposal;
 
 /// The pending requests of this node's clients, and the state for requests that other members
 /// forward.
@@ -174,10 +178,14 @@ impl<P, R> Requests<P, R> {
     pub(crate) fn forward_refused(
         &mut self,
         leader: NodeId,
+        incarnation: Incarnation,
         sequence: u64,
         reason: ForwardRefusal,
         cx: &Context,
     ) {
+        if incarnation != cx.identity.incarnation {
+            return;
+        }
         match reason {
             ForwardRefusal::NotLeader => self.retry_later(sequence, cx),
             ForwardRefusal::StorageFull => self.proposals.end(sequence, &Error::StorageFull),
@@ -198,6 +206,81 @@ impl<P, R> Requests<P, R> {
     pub(crate) fn fail_queued(&mut self, error: &Error) {
         self.proposals.fail_queued(error);
         self.reads.fail(error);
+    }
+
+    /// Handles the response to a read round of `incarnation`.
+    pub(crate) fn read_response_received(
+        &mut self,
+        incarnation: Incarnation,
+        id: ReadId,
+        index: Option<Index>,
+        cx: &Context,
+    ) {
+        // A response to an earlier incarnation of this node must not complete a read of this
+        // incarnation.
+        let mut is_for_this_incarnation = incarnation == cx.identity.incarnation;
+        is_for_this_incarnation |= mutated("node/response-to-earlier-incarnation");
+        if is_for_this_incarnation {
+            self.reads.response_received(cx.now, id, index);
+        }
+    }
+
+    /// Fails the reads that have timed out, and adds the reads that the state machine can serve to
+    /// `ready`.
+    pub(crate) fn end_reads(
+        &mut self,
+        now: Time,
+        commit: Index,
+        mut applied: Index,
+        ready: &mut Vec<R>,
+    ) {
+        self.reads.expire(now, commit);
+        if mutated("node/read-before-applied") {
+            applied = Index(u64::MAX);
+        }
+        self.reads.take_ready(applied, ready);
+    }
+
+    /// Queues an entry that only advances log time.
+    pub(crate) fn propose_time_tick(&mut self, now: Time) {
+        self.proposals
+            .push_internal(now, InternalProposal::TimeTick, time_tick());
+    }
+
+    /// Corrects the errors of the requests that have timed out behind an entry in transit. A quorum
+    /// is reachable and the entry exists, so [`Error::NoLeader`] and [`Error::IndexNotReached`] would
+    /// mislead.
+    pub(crate) fn correct_timeouts(&mut self, in_transit: Index) {
+        let writes = self.proposals.failed.iter_mut();
+        let reads = self.reads.failed.iter_mut();
+        let errors = writes.map(|(_, error)| error);
+        for error in errors.chain(reads.map(|(_, error)| error)) {
+            let waited = match *error {
+                Error::NoLeader {
+                    waited,
+                    removed: None,
+                } => waited,
+                Error::IndexNotReached { index, waited } if index <= in_transit => waited,
+                _ => continue,
+            };
+            *error = Error::Lagging { waited };
+        }
+    }
+
+    /// Returns the time at which a request reaches its deadline, or is retried.
+    #[inline]
+    pub(crate) fn next_deadline(&self) -> Time {
+        let backoff = if self.proposals.is_idle() {
+            Time::MAX
+        } else {
+            self.forwarding.backoff.ends_at()
+        };
+        let reads = if self.reads.has_no_work() {
+            Time::MAX
+        } else {
+            self.reads.next_deadline()
+        };
+        self.proposals.next_expiry().min(backoff).min(reads)
     }
 }
 

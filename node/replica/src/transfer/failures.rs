@@ -83,7 +83,7 @@ impl SnapshotFailures {
 
     /// Returns whether `follower` was asked to send a snapshot. If its read has failed too, it has
     /// reported that by now.
-    pub(super) fn has_tried(&self, follower: NodeId, cx: &Context) -> bool {
+    pub(crate) fn has_tried(&self, follower: NodeId, cx: &Context) -> bool {
         self.lasting(cx.now, cx)
             .is_some_and(|series| series.tried.contains(&follower))
     }
@@ -113,13 +113,13 @@ impl SnapshotFailures {
     }
 
     /// Returns whether the failures make this member a poor leader.
-    pub(super) fn are_impairment(&self, cx: &Context) -> bool {
+    pub(crate) fn are_impairment(&self, cx: &Context) -> bool {
         self.unexpired(cx.now, cx)
             .is_some_and(|series| series.is_of_follower || self.are_lasting(cx))
     }
 
     /// Returns whether retries have not helped, and a member has just asked for a snapshot again.
-    pub(super) fn block_member(&self, cx: &Context) -> bool {
+    pub(crate) fn block_member(&self, cx: &Context) -> bool {
         if mutated("node/leader-without-snapshot-stays") {
             return false;
         }

@@ -10,13 +10,13 @@
 //! an entry that only advances log time, the timestamp that all nodes share.
 
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
-use quorate_consensus_api::{Engine, Event, Index, NodeId, SnapshotMark, Time};
+use quorate_consensus_api::{Index, Membership, NodeId, Time};
 
+use crate::apply::Apply;
 use crate::context::Context;
-use crate::format::reserved_sessions::time_tick;
 use crate::message::peer_message::PeerMessage;
-use crate::replica::Replica;
-use crate::requests::proposals::InternalProposal;
+use crate::requests::Requests;
+use crate::transfer::SnapshotTransfers;
 
 /// Number of consecutive requests that go to the same peer. The first request may only make the
 /// peer take a snapshot.
@@ -47,23 +47,33 @@ impl Fetch {
     }
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
+impl SnapshotTransfers {
     /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged`
-    /// cannot be used. Call it before [`attach`](Self::attach). The replica must have been created
-    /// with the snapshot mark that its log records.
-    pub fn fetch_state(&mut self, damaged: Index) {
-        let least = damaged.max(self.apply.snapshot).next();
-        self.apply.queue.await_restore(least);
-        self.transfers.fetch = Some(Box::new(Fetch {
+    /// cannot be used.
+    pub(crate) fn fetch_state(&mut self, damaged: Index, apply: &mut Apply) {
+        let least = damaged.max(apply.snapshot()).next();
+        apply.queue.await_restore(least);
+        self.fetch = Some(Box::new(Fetch {
             least,
             request_at: Time::ZERO,
             requests_sent: 0,
         }));
     }
 
+    /// Returns whether the state machine waits for a snapshot that this node requests.
+    pub(crate) const fn is_fetching(&self) -> bool {
+        self.fetch.is_some()
+    }
+
+    /// Returns whether the state machine waits for a snapshot: for its request, its transfer or its
+    /// restore.
+    pub(crate) fn lacks_snapshot(&self, commit: Index, apply: &Apply) -> bool {
+        apply.queue.is_restoring() || commit < self.incoming
+    }
+
     /// Adds the condition of a node that waits for its state.
-    pub fn check_state(&self, findings: &mut Findings) {
-        let Some(fetch) = &self.transfers.fetch else {
+    pub(crate) fn check_state(&self, findings: &mut Findings) {
+        let Some(fetch) = &self.fetch else {
             return;
         };
         let cause = format!(
@@ -79,10 +89,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Requests a snapshot from the next peer, if a request is due.
     #[cold]
-    pub(crate) fn request_state(&mut self) {
-        let cx = &mut self.cx;
+    pub(crate) fn request_state<P, R>(
+        &mut self,
+        commit: Index,
+        effective: &Membership,
+        requests: &mut Requests<P, R>,
+        cx: &mut Context,
+    ) {
         let Some(fetch) = self
-            .transfers
             .fetch
             .as_mut()
             .filter(|fetch| cx.now >= fetch.request_at)
@@ -90,19 +104,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         };
         fetch.request_at = cx.now + cx.config.election_timeout_min / 2;
-        if self.log.commit < fetch.least {
+        if commit < fetch.least {
             // An idle cluster has no entry for the snapshot.
-            self.requests
-                .proposals
-                .push_internal(cx.now, InternalProposal::TimeTick, time_tick());
+            requests.propose_time_tick(cx.now);
         }
         let node = cx.identity.node;
-        let peers: Vec<NodeId> = self
-            .engine
-            .membership()
-            .members()
-            .filter(|peer| *peer != node)
-            .collect();
+        let peers: Vec<NodeId> = effective.members().filter(|peer| *peer != node).collect();
         if let Some(position) = (fetch.requests_sent / REQUESTS_PER_PEER).checked_rem(peers.len()) {
             fetch.requests_sent += 1;
             cx.send(
@@ -115,23 +122,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Ends the wait if the received snapshot `mark` can be restored. Call it after the engine has
-    /// seen the snapshot.
-    pub(super) fn end_fetch(&mut self, mark: SnapshotMark) {
-        let index = mark.index;
-        let commit = self.cx.engine_status.commit;
-        let has_ended = self
-            .transfers
-            .fetch
+    /// Ends the wait if the received snapshot at `index` can be restored, and returns whether it
+    /// has. Call it after the engine has seen the snapshot.
+    pub(crate) fn end_fetch(&mut self, index: Index, cx: &Context) -> bool {
+        let commit = cx.engine_status.commit;
+        self.fetch
             .take_if(|fetch| (fetch.least..=commit).contains(&index))
-            .is_some();
-        // An engine ignores a snapshot of entries that it has committed.
-        if has_ended && self.apply.snapshot < index {
-            self.install_snapshot(mark.clone());
-            self.step(Event::SnapshotTaken {
-                mark,
-                keep_from: self.log.compacted.next(),
-            });
-        }
+            .is_some()
     }
 }

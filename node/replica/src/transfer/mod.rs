@@ -22,18 +22,21 @@ use crate::context::Context;
 use crate::context::outputs::{Action, Chunk, ChunkRead, ChunkWrite};
 use crate::log_field::log_field;
 use crate::message::peer_message::{PeerMessage, TransferProgress};
+use crate::transfer::failures::SnapshotFailures;
 
 /// The snapshot transfers that this node makes or has delegated.
 #[derive(Debug)]
 pub(crate) struct SnapshotTransfers {
     pub(crate) sending: OutgoingTransfers,
-    pub(crate) delegations: Delegations,
+    delegations: Delegations,
     deferred: DeferredTransfers,
+    /// The failures to read the snapshot that another member needs.
+    pub(crate) failures: SnapshotFailures,
     /// Set while the state machine waits for a snapshot from a peer.
-    pub(crate) fetch: Option<Box<Fetch>>,
+    fetch: Option<Box<Fetch>>,
     /// The index of the snapshot that a peer has sent a needed chunk of last, or zero. This node
     /// lacks committed entries until its commit index reaches that index.
-    pub(crate) incoming: Index,
+    incoming: Index,
     /// Set until the cluster ID is durable. No received chunk is written before that.
     origin_write: Option<Box<OriginWrite>>,
 }
@@ -53,6 +56,7 @@ impl SnapshotTransfers {
             sending: OutgoingTransfers::new(retry_after * 2),
             delegations: Delegations::new(retry_after * 4),
             deferred: DeferredTransfers::new(retry_after),
+            failures: SnapshotFailures::default(),
             fetch: None,
             incoming: Index::ZERO,
             origin_write: None,

@@ -4,17 +4,17 @@
 //! leader, from its priorities and its zone. Members report to the leader once per *round*, which
 //! is half an election timeout.
 
-use quorate_consensus_api::{Engine, NodeId, Time};
+use quorate_consensus_api::{Engine, Membership, NodeId, Time};
 
 use crate::context::Context;
 use crate::context::rounds::{rounds, timeouts};
-use crate::leadership::placement::{PlacementState, Transfer};
-use crate::leadership::ranking::{self as decision, Candidate};
-use crate::leadership::succession::{LeadershipBackoff, REPORT_ROUNDS, log};
+use crate::leadership::placement::{Placement, PlacementState, Transfer};
+use crate::leadership::ranking::{Ranking, own_rank, write_latency};
+use crate::leadership::succession::REPORT_ROUNDS;
+use crate::leadership::succession::{LeadershipBackoff, log};
 use crate::message::peer_message::PeerMessage;
 use crate::message::placement::{PlacementMessage, PlacementReport, Rank};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
-use crate::replica::Replica;
 
 /// Time after a move in which latency causes no further move, in multiples of
 /// `election_timeout_min`.
@@ -29,9 +29,9 @@ pub(super) struct Reporter {
     report: PlacementReport,
     /// The time until which `report` counts. Zero if the member has not reported in this term.
     expires_at: Time,
-    /// See [`Candidate::ready_reports`].
+    /// Number of consecutive reports at which the member was ready to lead.
     ready_reports: u32,
-    /// See [`Candidate::gain_reports`].
+    /// Number of reports that followed new writes, since the member began to show a gain.
     gain_reports: u32,
     /// The leader's count of writes when the report arrived.
     writes: u64,
@@ -50,16 +50,11 @@ impl Reporter {
 }
 
 impl PlacementState {
-    /// Returns this leader and the voters with a current report, as candidates.
+    /// Enters the latency of this leader, and the voters with a current report, into `ranking`.
     ///
     /// The leader's estimate uses its shortest round trips, and the other estimates use medians. So
     /// neither noise nor the queues of a loaded leader appear as a gain.
-    fn candidates(
-        &self,
-        rank: Rank,
-        engine: &impl Engine,
-        cx: &Context,
-    ) -> (Candidate, Vec<Candidate>) {
+    fn enter_reports(&self, ranking: &mut Ranking, engine: &impl Engine, cx: &Context) {
         let me = cx.identity.node;
         let measurements = self.measurements.as_ref();
         let voters = engine.membership().voters();
@@ -67,41 +62,23 @@ impl PlacementState {
         let writers = measurements
             .map(|measurements| measurements.writers(me))
             .unwrap_or_default();
-        let others = voters.iter().filter_map(|&node| {
-            let reporter = self
-                .reporters
-                .get(&node)
-                .filter(|reporter| cx.now < reporter.expires_at)?;
-            let Reporter {
-                ref report,
-                ready_reports,
-                gain_reports,
-                ..
-            } = *reporter;
-            let latency = decision::write_latency(node, voters, quorum, &writers, |to| {
+        for &node in voters {
+            let reporter = self.reporters.get(&node);
+            let Some(reporter) = reporter.filter(|reporter| cx.now < reporter.expires_at) else {
+                continue;
+            };
+            let report = &reporter.report;
+            let row = ranking.row(node);
+            row.rank = Some(report.rank);
+            row.latency = write_latency(node, voters, quorum, &writers, |to| {
                 report.round_trips.get(&to).copied()
             });
-            Some(Candidate {
-                node,
-                rank: report.rank,
-                latency,
-                ready_reports,
-                gain_reports,
-            })
-        });
-        let latency = decision::write_latency(me, voters, quorum, &writers, |to| {
+            row.ready_reports = reporter.ready_reports;
+            row.gain_reports = reporter.gain_reports;
+        }
+        ranking.leader.latency = write_latency(me, voters, quorum, &writers, |to| {
             measurements?.shortest_round_trip(to)
         });
-        (
-            Candidate {
-                node: me,
-                rank,
-                latency,
-                ready_reports: 0,
-                gain_reports: 0,
-            },
-            others.collect(),
-        )
     }
 
     /// Returns the reason for the move that began the current term, if that was less than `count`
@@ -119,15 +96,21 @@ impl PlacementState {
         self.moved_within(OPERATOR_TIMEOUTS, cx) == Some(MoveReason::Operator)
     }
 
-    /// Recomputes the reason why this leader keeps leadership.
-    pub(super) fn update_reason(&mut self, rank: Rank, engine: &impl Engine, cx: &Context) {
-        let (leader, others) = self.candidates(rank, engine, cx);
-        let reason = match decision::preferred(&leader, others.iter()) {
+    /// Completes `ranking`, and recomputes the reason why this leader keeps leadership.
+    pub(super) fn update_reason(
+        &mut self,
+        ranking: &mut Ranking,
+        engine: &impl Engine,
+        cx: &Context,
+    ) {
+        self.enter_reports(ranking, engine, cx);
+        let rank = own_rank(engine, cx);
+        let reason = match ranking.preferred(|_| true) {
             _ if self.is_suspended(cx) => PlacementReason::Operator,
             Some((best, _)) => PlacementReason::Waiting { node: best.node },
             None if rank.is_in_preferred_zone => PlacementReason::Zone,
             None if rank > Rank::default() => PlacementReason::Priority,
-            None => match leader.latency {
+            None => match ranking.leader.latency {
                 Some(estimate) => PlacementReason::Latency { estimate },
                 None => PlacementReason::Elected,
             },
@@ -143,7 +126,7 @@ impl PlacementState {
         &mut self,
         from: NodeId,
         report: PlacementReport,
-        rank: Rank,
+        ranking: &mut Ranking,
         engine: &impl Engine,
         cx: &Context,
     ) {
@@ -160,7 +143,7 @@ impl PlacementState {
             0
         };
         reporter.expires_at = cx.now + rounds(REPORT_ROUNDS, cx);
-        if is_ready && report.rank > rank {
+        if is_ready && report.rank > own_rank(engine, cx) {
             self.awake_until = reporter.expires_at;
         }
         reporter.report = report;
@@ -171,16 +154,8 @@ impl PlacementState {
         else {
             return;
         };
-        let (leader, others) = self.candidates(rank, engine, cx);
-        let latency = others
-            .iter()
-            .find(|other| other.node == from)
-            .and_then(|other| other.latency);
-        let has_gain = leader
-            .latency
-            .zip(latency)
-            .is_some_and(|(before, after)| decision::has_gain(before, after));
-        let counts = has_gain && self.moved_within(HOLD_OFF_TIMEOUTS, cx).is_none();
+        self.enter_reports(ranking, engine, cx);
+        let counts = ranking.shows_gain(from) && self.moved_within(HOLD_OFF_TIMEOUTS, cx).is_none();
         let reporter = self.reporters.entry(from).or_default();
         // A single burst of writes is no sustained gain, although its weight lasts.
         let has_new_writes = std::mem::replace(&mut reporter.writes, writes) != writes;
@@ -192,7 +167,7 @@ impl PlacementState {
     }
 
     /// Records a transfer that this leader has begun, and announces it to the members that report.
-    pub(crate) fn announce(&mut self, to: Option<NodeId>, reason: MoveReason, cx: &mut Context) {
+    fn announce(&mut self, to: Option<NodeId>, reason: MoveReason, cx: &mut Context) {
         let generation = cx.engine_status.generation;
         let from = cx.identity.node;
         let deadline = cx.now + cx.config.election_timeout_max;
@@ -222,37 +197,33 @@ impl PlacementState {
     }
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Handles a report on the leader, and transfers leadership to the sender if it is the
-    /// successor.
-    pub(super) fn report_received(
+impl Placement {
+    /// Handles a report on the leader. If the sender is the successor, returns the reason to
+    /// transfer leadership to it.
+    pub(crate) fn report_received(
         &mut self,
         from: NodeId,
         mut report: PlacementReport,
         last_move: Option<LeaderMove>,
-    ) {
-        let rank = self.rank();
-        report.can_lead &= self.is_ready_successor(from);
-        let Self {
-            placement,
-            engine,
-            cx,
-            ..
-        } = self;
+        mut ranking: Ranking,
+        engine: &impl Engine,
+        cx: &mut Context,
+    ) -> Option<MoveReason> {
+        report.can_lead &= ranking.is_fit(from);
         if !engine.membership().contains(from) {
-            return;
+            return None;
         }
         report
             .round_trips
             .retain(|node, _| engine.membership().contains(*node));
-        let placement = placement.get_or_insert_default();
+        let placement = self.state.get_or_insert_default();
         placement.observe_leader(cx);
         let generation = cx.engine_status.generation;
         if let Some(moved) = last_move.filter(|moved| moved.generation <= generation) {
             placement.record_move(moved, cx);
         }
-        placement.record_report(from, report, rank, engine, cx);
-        placement.update_reason(rank, engine, cx);
+        placement.record_report(from, report, &mut ranking, engine, cx);
+        placement.update_reason(&mut ranking, engine, cx);
         cx.send(
             from,
             PeerMessage::Placement(PlacementMessage::Status {
@@ -260,26 +231,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 status: placement.status,
             }),
         );
-        let (leader, others) = placement.candidates(rank, engine, cx);
-        if let Some((to, reason)) = decision::successor(&leader, &others)
-            && to == from
-            && placement.transfer.is_none()
-            && !self.members.admin.is_busy()
-        {
-            self.move_leadership(to, reason);
-        }
+        let (to, reason) = ranking.successor()?;
+        (to == from && placement.transfer.is_none()).then_some(reason)
     }
 
-    /// Begins a leadership transfer to `to`, and announces it unless the engine refuses it.
-    fn move_leadership(&mut self, to: NodeId, reason: MoveReason) {
-        // After a refusal, the next report causes another attempt.
-        if self.try_transfer(Some(to))
-            && let Self {
-                placement: Some(placement),
-                cx,
-                ..
-            } = self
-        {
+    /// Announces a transfer that placement has begun.
+    pub(crate) fn record_transfer(&mut self, to: NodeId, reason: MoveReason, cx: &mut Context) {
+        if let Some(placement) = &mut self.state {
             log(
                 cx,
                 format_args!("transferring leadership to node {to}, {reason}"),
@@ -288,6 +246,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let reporter = placement.reporters.entry(to).or_default();
             reporter.backoff.start(cx);
             reporter.ready_reports = 0;
+        }
+    }
+
+    /// Announces the transfer that an operator has requested, unless the engine will refuse its
+    /// target.
+    pub(crate) fn record_operator_transfer(
+        &mut self,
+        to: Option<NodeId>,
+        effective: &Membership,
+        cx: &mut Context,
+    ) {
+        if let Some(placement) = &mut self.state
+            && to.is_none_or(|to| to != cx.identity.node && effective.is_voter(to))
+        {
+            placement.announce(to, MoveReason::Operator, cx);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! [`PlacementState`]: moves leadership to the preferred voter, by zone, priority and write
+//! [`Placement`]: moves leadership to the preferred voter, by zone, priority and write
 //! latency.
 //!
 //! A member with placement options reports to its leader in each *round*, twice per election
@@ -28,21 +28,26 @@ use std::collections::BTreeMap;
 use quorate_consensus_api::{Engine, Entry, Generation, NodeId, Time};
 
 use crate::config::{LeaderPlacement, NodeConfig};
-use crate::context::Activity;
-use crate::context::Context;
 use crate::context::rounds::{rounds, timeouts};
+use crate::context::{Activity, Context};
 use crate::leadership::placement::leader::Reporter;
 use crate::leadership::placement::measurements::Measurements;
+use crate::leadership::ranking::{Ranking, own_rank};
 use crate::leadership::succession::{LeadershipBackoff, STABLE_TIMEOUTS, log};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
-use crate::message::placement::{PlacementMessage, PlacementReport, Rank};
+use crate::message::placement::{PlacementMessage, PlacementReport};
 use crate::placement_status::{LeaderMove, MoveReason, PlacementStatus};
-use crate::replica::Replica;
 
-/// The state of leader placement. It exists on a member with placement options, and on a leader
-/// that has received a report.
+/// Leader placement: the moves of leadership to the preferred voter.
+#[derive(Debug)]
+pub(crate) struct Placement {
+    /// Set on a member with placement options, and on a leader that has received a report.
+    state: Option<Box<PlacementState>>,
+}
+
+/// The state of a member that takes part in placement.
 #[derive(Default, Debug)]
-pub(crate) struct PlacementState {
+struct PlacementState {
     status: PlacementStatus,
     /// Number of changes of `status`.
     changes: u64,
@@ -88,7 +93,7 @@ struct Transfer {
 impl PlacementState {
     /// Returns the state for a member with placement options. `can_transfer` says whether the
     /// engine transfers leadership. If not, there is no placement.
-    pub(crate) fn of(config: &NodeConfig, can_transfer: bool) -> Option<Box<Self>> {
+    fn of(config: &NodeConfig, can_transfer: bool) -> Option<Box<Self>> {
         if !can_transfer || !config.has_placement() {
             return None;
         }
@@ -99,23 +104,8 @@ impl PlacementState {
         Some(placement)
     }
 
-    /// Returns whether this leader is about to move leadership, and so must not quiesce.
-    pub(crate) fn is_moving(&self, now: Time) -> bool {
-        now < self.awake_until
-    }
-
-    /// Records that this node is shutting down.
-    pub(crate) const fn stop(&mut self) {
-        self.is_stopping = true;
-    }
-
     /// Records the round trip of a clock query.
-    pub(crate) fn clock_message_received(
-        &mut self,
-        from: NodeId,
-        message: ClockMessage,
-        cx: &Context,
-    ) {
+    fn clock_message_received(&mut self, from: NodeId, message: ClockMessage, cx: &Context) {
         if let Some(measurements) = &mut self.measurements
             && let ClockMessage::Reading {
                 incarnation, asked, ..
@@ -205,18 +195,51 @@ impl PlacementState {
     }
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Returns the state of leader placement. Returns `None` if this node has no placement options,
-    /// unless it leads members that have them.
-    pub fn leader_placement(&self) -> Option<PlacementStatus> {
-        self.placement.as_ref().map(|placement| placement.status)
+impl Placement {
+    /// Returns the placement of a member. `can_transfer` says whether the engine transfers
+    /// leadership.
+    pub(crate) fn new(config: &NodeConfig, can_transfer: bool) -> Self {
+        Self {
+            state: PlacementState::of(config, can_transfer),
+        }
     }
 
-    /// Returns a number that changes whenever [`leader_placement`](Self::leader_placement) changes.
-    pub fn placement_changes(&self) -> u64 {
-        self.placement
+    /// Returns the status, if this node takes part in placement.
+    pub(crate) fn status(&self) -> Option<PlacementStatus> {
+        self.state.as_ref().map(|placement| placement.status)
+    }
+
+    /// Returns a number that changes whenever [`status`](Self::status) changes.
+    pub(crate) fn changes(&self) -> u64 {
+        self.state
             .as_ref()
             .map_or(0, |placement| placement.changes + 1)
+    }
+
+    /// Returns whether this leader is about to move leadership, and so must not quiesce.
+    pub(crate) fn is_moving(&self, now: Time) -> bool {
+        self.state
+            .as_ref()
+            .is_some_and(|placement| now < placement.awake_until)
+    }
+
+    /// Records that this node is shutting down.
+    pub(crate) fn stop(&mut self) {
+        if let Some(placement) = &mut self.state {
+            placement.is_stopping = true;
+        }
+    }
+
+    /// Records the round trip of a clock query.
+    pub(crate) fn clock_message_received(
+        &mut self,
+        from: NodeId,
+        message: ClockMessage,
+        cx: &Context,
+    ) {
+        if let Some(placement) = &mut self.state {
+            placement.clock_message_received(from, message, cx);
+        }
     }
 
     /// Counts the commands of an entry that this leader accepts.
@@ -225,45 +248,39 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(PlacementState {
             measurements: Some(measurements),
             ..
-        }) = self.placement.as_deref_mut()
+        }) = self.state.as_deref_mut()
         {
             measurements.record_writes(entry.proposal.node, entry.count);
         }
     }
 
-    /// Follows changes of leadership, and runs a round if it is due.
-    pub(crate) fn advance_placement(&mut self) {
-        let Self {
-            placement: Some(placement),
-            cx,
-            ..
-        } = self
-        else {
-            return;
+    /// Follows changes of leadership. Returns whether a round is due.
+    #[inline]
+    pub(crate) fn advance(&mut self, cx: &Context) -> bool {
+        let Some(placement) = &mut self.state else {
+            return false;
         };
         placement.observe_leader(cx);
         if placement.term.is_none() {
-            return;
+            return false;
         }
         if !cx.leads() && !cx.config.has_placement() {
-            self.placement = None;
-        } else if cx.now >= placement.round_at && cx.activity == Activity::Awake {
-            self.run_placement_round();
+            self.state = None;
+            return false;
         }
+        cx.now >= placement.round_at && cx.activity == Activity::Awake
     }
 
     /// Measures the round trips, and sends a follower's report or updates a leader's reason.
     #[cold]
-    fn run_placement_round(&mut self) {
-        let rank = self.rank();
-        let can_lead = self.can_lead();
-        let Self {
-            placement: Some(placement),
-            engine,
-            cx,
-            ..
-        } = self
-        else {
+    pub(crate) fn run_round(
+        &mut self,
+        is_impaired: bool,
+        mut ranking: Ranking,
+        engine: &impl Engine,
+        cx: &mut Context,
+    ) {
+        let Some(placement) = &mut self.state else {
             return;
         };
         let members = engine.membership();
@@ -287,7 +304,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
         }
         if cx.leads() {
-            return placement.update_reason(rank, engine, cx);
+            return placement.update_reason(&mut ranking, engine, cx);
         }
         if let Some(term) = placement.term {
             let round_trips = placement
@@ -296,8 +313,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .map(Measurements::median_round_trips)
                 .unwrap_or_default();
             let report = PlacementReport {
-                rank,
-                can_lead,
+                rank: own_rank(engine, cx),
+                can_lead: !placement.is_stopping
+                    && cx.now >= placement.backoff.until
+                    && !is_impaired,
                 round_trips,
             };
             let message = PlacementMessage::Report {
@@ -309,84 +328,53 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Handles a placement message from a member.
-    #[cold]
-    pub(crate) fn placement_received(&mut self, from: NodeId, message: PlacementMessage) {
-        match message {
-            PlacementMessage::Report {
-                generation,
-                report,
-                last_move,
-            } => {
-                if E::CAPABILITIES.leadership_transfer && self.cx.leads_in(generation) {
-                    self.report_received(from, report, last_move);
-                }
+    /// Handles the response of `from` to a report, if `from` leads `generation`.
+    pub(crate) fn status_received(
+        &mut self,
+        from: NodeId,
+        generation: Generation,
+        status: PlacementStatus,
+        cx: &Context,
+    ) {
+        let Some(placement) = &mut self.state else {
+            return;
+        };
+        placement.observe_leader(cx);
+        if placement
+            .term
+            .is_some_and(|term| (term.generation, term.leader) == (generation, from))
+        {
+            if let Some(moved) = status.last_move {
+                placement.record_move(moved, cx);
             }
-            PlacementMessage::Status { generation, status } => {
-                let Self {
-                    placement: Some(placement),
-                    cx,
-                    ..
-                } = self
-                else {
-                    return;
-                };
-                placement.observe_leader(cx);
-                if placement
-                    .term
-                    .is_some_and(|term| (term.generation, term.leader) == (generation, from))
-                {
-                    if let Some(moved) = status.last_move {
-                        placement.record_move(moved, cx);
-                    }
-                    placement.set_status(PlacementStatus {
-                        reason: status.reason,
-                        ..placement.status
-                    });
-                }
-            }
-            PlacementMessage::Transfer {
-                generation,
-                to,
-                reason,
-            } => {
-                let Self {
-                    placement: Some(placement),
-                    cx,
-                    ..
-                } = self
-                else {
-                    return;
-                };
-                // The message may arrive just after the election that it causes.
-                if generation.round.saturating_add(1) >= cx.engine_status.generation.round {
-                    let deadline = cx.now + cx.config.election_timeout_max;
-                    placement.transfer = Some(Transfer {
-                        generation,
-                        from,
-                        to,
-                        reason,
-                        deadline,
-                    });
-                }
-            }
+            placement.set_status(PlacementStatus {
+                reason: status.reason,
+                ..placement.status
+            });
         }
     }
 
-    /// Returns whether this member would keep leadership.
-    fn can_lead(&self) -> bool {
-        let is_willing = |placement: &PlacementState| {
-            !placement.is_stopping && self.cx.now >= placement.backoff.until
-        };
-        self.placement.as_deref().is_some_and(is_willing) && !self.is_impaired()
-    }
-
-    /// Returns this member's rank.
-    fn rank(&self) -> Rank {
-        Rank {
-            engine_priority: self.engine.priority(),
-            is_in_preferred_zone: self.cx.config.is_in_preferred_zone(),
-            priority: self.cx.config.leader_priority,
+    /// Records the transfer that the leader `from` has announced.
+    pub(crate) fn transfer_announced(
+        &mut self,
+        from: NodeId,
+        generation: Generation,
+        to: Option<NodeId>,
+        reason: MoveReason,
+        cx: &Context,
+    ) {
+        // The message may arrive just after the election that it causes.
+        if let Some(placement) = &mut self.state
+            && generation.round.saturating_add(1) >= cx.engine_status.generation.round
+        {
+            let deadline = cx.now + cx.config.election_timeout_max;
+            placement.transfer = Some(Transfer {
+                generation,
+                from,
+                to,
+                reason,
+                deadline,
+            });
         }
     }
 }

@@ -1,16 +1,17 @@
-//! The leader's side of succession: it orders the voters by their impairments, and hands over if it
-//! has a lasting impairment itself.
-//!
-//! An *impairment* is a reason why a voter would be a poor leader.
+//! The leader's side of succession: it enters the voters' impairments into the [`Ranking`], and
+//! hands over if it has a lasting impairment itself.
 
-use quorate_consensus_api::{Engine, NodeId, Time};
+use quorate_consensus_api::{Engine, PeerProgress, Time};
 use quorate_mutation::mutated;
 
+use crate::apply::Apply;
 use crate::context::Context;
 use crate::context::rounds::{LASTING_ROUNDS, timeouts};
-use crate::leadership::succession::{LeadershipBackoff, STABLE_TIMEOUTS, log};
+use crate::leadership::ranking::{Ranking, own_rank};
+use crate::leadership::succession::{LeadershipBackoff, STABLE_TIMEOUTS, Succession, log};
+use crate::log::LogState;
 use crate::message::impairment::Impairment;
-use crate::replica::Replica;
+use crate::transfer::SnapshotTransfers;
 
 /// The transfers that this member has begun because of its impairments.
 #[derive(Default, Debug)]
@@ -54,100 +55,76 @@ impl Handovers {
     }
 }
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Returns the other voters that this leader reaches, with their impairments.
-    fn successors(&self) -> Vec<(NodeId, Option<Impairment>)> {
-        let caught_up = self.succession.caught_up_index(&self.cx);
-        let mut peers = Vec::new();
-        self.progress(&mut peers);
+impl Succession {
+    /// Returns the ranking of the other voters that this leader reaches, with their impairments.
+    /// `peers` is their replication progress.
+    pub(crate) fn ranking(
+        &self,
+        mut peers: Vec<PeerProgress>,
+        engine: &impl Engine,
+        cx: &Context,
+    ) -> Ranking {
+        let caught_up = self.caught_up_index(cx);
         peers.retain(|peer| {
-            self.engine.membership().is_voter(peer.peer)
-                && self.engine.is_reachable(peer.peer) != Some(false)
+            engine.membership().is_voter(peer.peer) && engine.is_reachable(peer.peer) != Some(false)
         });
         let successors = peers.iter().map(|peer| {
             // `needs_snapshot` does not count: in Multi-Paxos it holds for healthy voters too, from
             // a compaction until they next report their commit index.
             let is_behind = peer.matched < caught_up;
             let seen = is_behind.then_some(Impairment::LogLag);
-            (peer.peer, seen.max(self.succession.reports.of(peer.peer)))
+            (peer.peer, seen.max(self.reports.of(peer.peer)))
         });
-        successors.collect()
-    }
-
-    /// Returns whether this node leads, and `node` is a reachable voter without an impairment.
-    pub(crate) fn is_ready_successor(&self, node: NodeId) -> bool {
-        self.successors().contains(&(node, None))
-    }
-
-    /// Passes the impairments of the voters to the engine.
-    pub(crate) fn order_successors(&mut self) {
-        if mutated("node/successor-by-log-alone") {
-            return;
-        }
-        for (voter, impairment) in self.successors() {
-            self.engine
-                .record_impairment(voter, Impairment::severity(impairment));
-        }
+        Ranking::new(cx.identity.node, own_rank(engine, cx), successors)
     }
 
     /// Returns the reason why this leader cannot do its job, once that reason has lasted.
-    fn lasting_impairment(&self) -> Option<Impairment> {
-        let is_stuck = self.is_apply_late(LASTING_ROUNDS);
-        if self.log.disk_space.is_full() {
+    pub(crate) fn lasting_impairment<M>(
+        &self,
+        log: &LogState<M>,
+        apply: &Apply,
+        transfers: &SnapshotTransfers,
+        cx: &Context,
+    ) -> Option<Impairment> {
+        if mutated("node/impaired-leader-stays") {
+            return None;
+        }
+        let is_stuck = self.is_apply_late(LASTING_ROUNDS, apply);
+        if log.disk_space.is_full() {
             Some(Impairment::DiskFull)
-        } else if is_stuck && self.apply.queue.is_restoring() {
+        } else if is_stuck && apply.queue.is_restoring() {
             Some(Impairment::Restoring)
         } else if is_stuck {
             Some(Impairment::ApplyLag)
-        } else if self.succession.snapshot_failures.block_member(&self.cx) {
+        } else if transfers.failures.block_member(cx) {
             Some(Impairment::SnapshotUnavailable)
         } else {
             None
         }
     }
 
-    /// Begins a transfer if this leader has a lasting impairment, and a voter is less impaired.
-    pub(super) fn hand_over_if_impaired(&mut self) {
-        if mutated("node/impaired-leader-stays") {
-            return;
-        }
-        let Some(cause) = self.lasting_impairment() else {
-            return;
+    /// Returns whether this leader should hand over because of `cause`: its backoff has passed, and
+    /// a voter is less impaired.
+    pub(crate) fn is_handover_due(
+        &self,
+        cause: Impairment,
+        ranking: &Ranking,
+        transfers: &SnapshotTransfers,
+        cx: &Context,
+    ) -> bool {
+        let is_known = |voter| {
+            cause != Impairment::SnapshotUnavailable || transfers.failures.has_tried(voter, cx)
         };
-        if mutated("node/hands-over-to-equal") {
-            self.try_transfer(None);
-        }
-        let is_better = |(voter, impairment): &(NodeId, Option<Impairment>)| {
-            let is_known = cause != Impairment::SnapshotUnavailable
-                || self
-                    .succession
-                    .snapshot_failures
-                    .has_tried(*voter, &self.cx);
-            is_known && *impairment < Some(cause)
-        };
-        if self.members.admin.is_transferring
-            || !self.succession.handovers.is_due(cause, self.cx.now)
-            || !self.successors().iter().any(is_better)
-        {
-            return;
-        }
-        // After a refusal, the next check causes another attempt.
-        if self.try_transfer(None) {
-            log(
-                &self.cx,
-                format_args!("this node transfers leadership, because {cause}"),
-            );
-            self.succession.handovers.record(cause, &self.cx);
-        }
+        self.handovers.is_due(cause, cx.now) && ranking.less_impaired_than(cause).any(is_known)
     }
 
-    /// Begins a transfer to `to`, or to the least impaired voter. Returns `false` if the engine
-    /// refuses the transfer.
-    pub(crate) fn try_transfer(&mut self, to: Option<NodeId>) -> bool {
-        self.members.admin.is_transferring = true;
-        self.transfer_leadership_to(to);
-        // An engine that refuses the transfer does so at once, which clears the flag.
-        self.members.admin.is_transferring
+    /// Records that this leader has begun a transfer because of `cause`.
+    pub(crate) fn record_handover(&mut self, cause: Impairment, cx: &Context) {
+        log(
+            cx,
+            format_args!("this node transfers leadership, because {cause}"),
+        );
+        self.handovers.record(cause, cx);
     }
 }
 

@@ -24,19 +24,22 @@ mod reports;
 
 use std::time::Duration;
 
-use quorate_consensus_api::{Engine, Error, Generation, Index, NodeId, Time, WriteSeq};
+use quorate_consensus_api::{Error, Generation, Index, Membership, NodeId, Time, WriteSeq};
 use quorate_mutation::mutated;
 use quorate_retry::Backoff;
 
+use crate::apply::Apply;
 use crate::context::Context;
 use crate::context::rounds::{LASTING_ROUNDS, rounds, timeouts};
 use crate::leadership::succession::leader::Handovers;
-pub(crate) use crate::leadership::succession::reports::REPORT_ROUNDS;
 use crate::leadership::succession::reports::Reports;
+use crate::log::LogState;
 use crate::log_field::log_field;
+use crate::log_time::LogClock;
 use crate::message::impairment::Impairment;
-use crate::replica::Replica;
-use crate::transfer::failures::SnapshotFailures;
+use crate::transfer::SnapshotTransfers;
+
+pub(crate) use crate::leadership::succession::reports::REPORT_ROUNDS;
 
 /// Backoff after a failed transfer or a lost leadership, in multiples of `election_timeout_min`.
 const BACKOFF: Backoff<u32> = Backoff::new(10, 640);
@@ -64,8 +67,8 @@ pub(crate) struct Succession {
     writes: [WriteSeq; 2],
     /// The time at which a check first saw this member wait for a snapshot, or restore it.
     restoring_since: Option<Time>,
-    pub(crate) reports: Reports,
-    pub(crate) snapshot_failures: SnapshotFailures,
+    reports: Reports,
+
     handovers: Handovers,
 }
 
@@ -96,7 +99,7 @@ pub(crate) fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
 }
 
 impl Succession {
-    /// Returns whether [`Replica::check_succession`] has work.
+    /// Returns whether [`check`](Self::check) has work.
     #[inline]
     pub(crate) fn is_check_due(&self, cx: &Context) -> bool {
         cx.now >= self.check_at || self.is_leadership_new(cx)
@@ -137,70 +140,81 @@ impl Succession {
             self.commits[1].max(self.first_last)
         }
     }
-}
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Returns whether this member knows a reason why it would be a poor leader.
-    pub fn is_impaired(&self) -> bool {
-        self.impairment().is_some()
+    /// Follows changes of leadership, and begins a round if it is due. `is_restoring` says whether
+    /// the state machine waits for a snapshot.
+    #[cold]
+    pub(crate) fn check(
+        &mut self,
+        is_restoring: bool,
+        newest_write: WriteSeq,
+        effective: &Membership,
+        cx: &Context,
+    ) {
+        self.check_at = cx.now + cx.config.heartbeat / 2;
+        if self.is_leadership_new(cx) {
+            self.observe_leader(cx);
+        } else if cx.now >= self.round_at {
+            self.begin_round(newest_write, cx);
+            self.reports.begin_round(effective);
+        }
+        self.restoring_since = is_restoring.then_some(self.restoring_since.unwrap_or(cx.now));
     }
 
-    /// Runs a round if it is due, and reports this member's impairment. On the leader, also updates
-    /// the engine's order of successors, and hands over if necessary.
-    #[cold]
-    pub(crate) fn check_succession(&mut self) {
-        let is_restoring = self.lacks_snapshot();
-        let Self { succession, cx, .. } = self;
-        succession.check_at = cx.now + cx.config.heartbeat / 2;
-        if succession.is_leadership_new(cx) {
-            succession.observe_leader(cx);
-        } else if cx.now >= succession.round_at {
-            succession.begin_round(self.effects.newest_write(), cx);
-            succession.reports.begin_round(self.engine.membership());
-        }
-        succession.restoring_since =
-            is_restoring.then_some(succession.restoring_since.unwrap_or(cx.now));
-        if E::CAPABILITIES.leadership_transfer || Self::CHANGES_LEADERLESS {
-            self.report_impairment();
-            if self.cx.leads() {
-                self.order_successors();
-                self.hand_over_if_impaired();
-            }
-        }
+    /// Records the impairment that `from` reports.
+    pub(crate) fn report_received(&mut self, from: NodeId, impairment: Impairment) {
+        self.reports.record(from, impairment);
+    }
+
+    /// Sends this voter's impairment to the other voters, unless it was sent in this round.
+    pub(crate) fn report(
+        &mut self,
+        impairment: Impairment,
+        effective: &Membership,
+        cx: &mut Context,
+    ) {
+        self.reports.send(impairment, effective, cx);
     }
 
     /// Returns whether `voter` is known to be unable to write: it restores a snapshot, its log is
-    /// behind, or its disk is full.
-    pub(crate) fn cannot_write(&self, voter: NodeId) -> bool {
-        let impairment = if voter == self.cx.identity.node {
-            self.impairment()
+    /// behind, or its disk is full. `own` returns this member's impairment.
+    pub(crate) fn cannot_write(
+        &self,
+        voter: NodeId,
+        own: impl Fn() -> Option<Impairment>,
+        cx: &Context,
+    ) -> bool {
+        let impairment = if voter == cx.identity.node {
+            own()
         } else {
-            self.succession.reports.of(voter)
+            self.reports.of(voter)
         };
         impairment >= Some(Impairment::Restoring)
     }
 
     /// Returns the most severe impairment of this member.
-    fn impairment(&self) -> Option<Impairment> {
-        let Self {
-            succession,
-            log,
-            cx,
-            ..
-        } = self;
+    pub(crate) fn impairment<M>(
+        &self,
+        log: &LogState<M>,
+        apply: &Apply,
+        transfers: &SnapshotTransfers,
+        log_clock: &LogClock,
+        cx: &Context,
+    ) -> Option<Impairment> {
         // A match index does not prove that the disk works: in Multi-Paxos it includes the chosen
         // entries that a member holds in memory.
-        let is_log_late = !log.writes.is_durable(succession.writes[1]);
-        let is_disk_slow =
-            log.writes.is_writing() && cx.now.since(log.last_disk_progress) >= rounds(1, cx) / 2;
-        let has_no_snapshot = succession.snapshot_failures.are_impairment(cx);
+        let is_log_late = !log.writes.is_durable(self.writes[1]);
+        let is_disk_slow = log.is_disk_silent(cx.now, rounds(1, cx) / 2);
+        let has_no_snapshot = transfers.failures.are_impairment(cx);
         let impairments = [
-            self.log_clock.is_skewed().then_some(Impairment::ClockSkew),
+            log_clock.is_skewed().then_some(Impairment::ClockSkew),
             is_disk_slow.then_some(Impairment::SlowDisk),
             has_no_snapshot.then_some(Impairment::SnapshotUnavailable),
-            self.is_apply_late(1).then_some(Impairment::ApplyLag),
-            succession.handovers.former_impairment(cx),
-            self.lacks_snapshot().then_some(Impairment::Restoring),
+            self.is_apply_late(1, apply).then_some(Impairment::ApplyLag),
+            self.handovers.former_impairment(cx),
+            transfers
+                .lacks_snapshot(log.commit(), apply)
+                .then_some(Impairment::Restoring),
             is_log_late.then_some(Impairment::LogLag),
             log.disk_space.is_full().then_some(Impairment::DiskFull),
         ];
@@ -208,31 +222,33 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Returns whether an entry has waited for the state machine for at least `count` rounds.
-    fn is_apply_late(&self, count: u32) -> bool {
-        self.apply.queue.applied() < self.succession.commits[count as usize]
-    }
-
-    /// Returns whether the state machine waits for a snapshot: for its request, its transfer or its
-    /// restore.
-    fn lacks_snapshot(&self) -> bool {
-        self.apply.queue.is_restoring() || self.log.commit < self.transfers.incoming
+    fn is_apply_late(&self, count: u32, apply: &Apply) -> bool {
+        apply.queue.applied() < self.commits[count as usize]
     }
 
     /// Returns whether this node refuses new requests with [`RESTORING`], so that the callers can
     /// ask another member. A transfer and a restore that end within a round fail no request.
     #[inline]
-    pub(crate) fn is_in_long_restore(&self, now: Time) -> bool {
+    pub(crate) fn is_in_long_restore(
+        &self,
+        now: Time,
+        commit: Index,
+        apply: &Apply,
+        transfers: &SnapshotTransfers,
+        cx: &Context,
+    ) -> bool {
         if mutated("node/restoring-member-holds-requests") {
             return false;
         }
-        self.succession.restoring_since.is_some_and(|since| {
+        self.restoring_since.is_some_and(|since| {
             // A node that fetches its state needs a round for each request, and a peer may first
             // have to take a snapshot.
-            let count = match self.transfers.fetch {
-                Some(_) => LASTING_ROUNDS,
-                None => 1,
+            let count = if transfers.is_fetching() {
+                LASTING_ROUNDS
+            } else {
+                1
             };
-            self.lacks_snapshot() && now.since(since) >= rounds(count, &self.cx)
+            transfers.lacks_snapshot(commit, apply) && now.since(since) >= rounds(count, cx)
         })
     }
 }

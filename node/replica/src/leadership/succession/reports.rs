@@ -7,12 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::{Engine, Membership, NodeId};
+use quorate_consensus_api::{Membership, NodeId};
 
-use crate::context::Activity;
+use crate::context::{Activity, Context};
 use crate::message::impairment::Impairment;
 use crate::message::peer_message::PeerMessage;
-use crate::replica::Replica;
 
 /// Number of rounds for which a report counts.
 pub(crate) const REPORT_ROUNDS: u32 = 3;
@@ -58,25 +57,15 @@ impl Reports {
         };
         self.received.insert(from, report);
     }
-}
 
-impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sends this voter's impairment to the other voters, unless it was sent in this round.
-    pub(super) fn report_impairment(&mut self) {
-        let Some(impairment) = self.impairment() else {
-            return;
-        };
-        let reports = &mut self.succession.reports;
-        let cx = &mut self.cx;
-        let members = self.engine.membership();
+    pub(super) fn send(&mut self, impairment: Impairment, members: &Membership, cx: &mut Context) {
         let me = cx.identity.node;
-        if reports.sent >= Some(impairment)
-            || cx.activity != Activity::Awake
-            || !members.is_voter(me)
+        if self.sent >= Some(impairment) || cx.activity != Activity::Awake || !members.is_voter(me)
         {
             return;
         }
-        reports.sent = Some(impairment);
+        self.sent = Some(impairment);
         for &voter in members.voters().iter().filter(|voter| **voter != me) {
             cx.send(voter, PeerMessage::Impaired(impairment));
         }

@@ -30,7 +30,7 @@ pub(crate) struct AddressDiscovery {
     /// The earliest time at which discovery has work, or [`Time::MAX`].
     deadline: Time,
     /// Whether connections have changed since `AddressRecords` was last updated.
-    pub(crate) have_connections_changed: bool,
+    pub(in crate::members) have_connections_changed: bool,
 }
 
 impl AddressDiscovery {

@@ -5,12 +5,13 @@
 //! release proposes the lowest offer, so no member overrides the option. To *finalize* an upgrade,
 //! any member proposes the agreement regardless of the offers.
 
-use quorate_consensus_api::{Engine, Time};
+use quorate_consensus_api::Time;
 
 use crate::cluster_version::ClusterVersion;
+use crate::context::Context;
 use crate::members::versions::Versions;
 use crate::origin::Origin;
-use crate::replica::Replica;
+use crate::requests::Requests;
 use crate::requests::proposals::InternalProposal;
 
 impl Versions {
@@ -28,34 +29,40 @@ impl Versions {
             self.own
         }
     }
-}
 
-impl<E: Engine, P, R> Replica<E, P, R> {
-    /// Proposes the agreement on version `machine` of the state machine, once. The caller must have
-    /// checked that all members run that version.
-    pub fn finalize_upgrade(&mut self, now: Time, machine: u32) {
-        let versions = &mut self.members.versions;
-        if machine <= versions.agreed.machine || machine > versions.own.machine {
+    /// Proposes the agreement on version `machine` of the state machine, once.
+    pub(crate) fn finalize<P, R>(
+        &mut self,
+        now: Time,
+        machine: u32,
+        requests: &mut Requests<P, R>,
+        cx: &Context,
+    ) {
+        if machine <= self.agreed.machine || machine > self.own.machine {
             return;
         }
         // A level above the baseline rises in a second agreement, once no member holds it back.
         let version = ClusterVersion {
             machine,
-            ..versions.agreed.highest(ClusterVersion::BASELINE)
+            ..self.agreed.highest(ClusterVersion::BASELINE)
         };
-        versions.withdraw_at = now + self.cx.config.request_timeout;
-        let body = version.agreement(Origin::proposed_id(&self.cx.identity));
-        self.requests
+        self.withdraw_at = now + cx.config.request_timeout;
+        let body = version.agreement(Origin::proposed_id(&cx.identity));
+        requests
             .proposals
             .push_internal(now, InternalProposal::Agreement, body);
     }
 
     /// Withdraws a finalization that has not reached a leader in time, because the operator may
     /// roll members back after its failure.
-    pub(crate) fn expire_finalization(&mut self) {
-        if self.members.versions.withdraw_at <= self.cx.now {
-            self.members.versions.withdraw_at = Time::MAX;
-            self.requests
+    pub(crate) fn expire_finalization<P, R>(
+        &mut self,
+        requests: &mut Requests<P, R>,
+        cx: &Context,
+    ) {
+        if self.withdraw_at <= cx.now {
+            self.withdraw_at = Time::MAX;
+            requests
                 .proposals
                 .cancel_internal(InternalProposal::Agreement);
         }

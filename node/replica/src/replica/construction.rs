@@ -1,36 +1,44 @@
-//! Creates a [`Replica`] from its recovered log and its newest snapshot.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *generation* is
-//! a term or a ballot. A *store* is a node's disk, identified by a random ID. A *host* is a process
-//! that runs replicas of many consensus *groups*.
+//! Creates a [`Replica`] from its recovered log and its newest snapshot, and connects it with its
+//! [`Applier`].
 
 use std::sync::Arc;
 
+use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{
-    Effects, Engine, Event, Generation, Identity, Index, LogSummary, Membership, NodeId, Op,
-    Recovered, Setup, SnapshotMark, StartError, Time,
+    Effects, Engine, Event, Failure, Generation, Identity, Index, LogSummary, Membership, NodeId,
+    Op, Recovered, Setup, SnapshotMark, StartError, StateMachine, Time,
 };
+use quorate_serde_check::PayloadSchema;
 
+use crate::applier::AnyApplier;
+use crate::applier::Applier;
 use crate::apply::Apply;
+use crate::cluster_version::ClusterVersion;
 use crate::config::NodeConfig;
 use crate::context::Context;
 use crate::context::outputs::Outputs;
 use crate::context::stored_origin::{StoredOrigin, is_rolled_back};
 use crate::frame_limit::FrameLimit;
+use crate::health_checks::HealthChecks;
 use crate::health_checks::commit_watch::CommitWatch;
-use crate::large_frames::transit::EntriesInTransit;
-use crate::leadership::placement::PlacementState;
+use crate::large_frames::LargeFrames;
+use crate::leadership::placement::Placement;
 use crate::leadership::succession::Succession;
 use crate::log::LogState;
 use crate::log_time::LogClock;
 use crate::members::Members;
 use crate::members::bootstrap::Bootstrap;
+use crate::members::joining::initial_state_error;
+use crate::members::learners::LearnerReports;
 use crate::members::steady::WatchedMembers;
 use crate::members::unsupported_peers::UnsupportedPeers;
 use crate::origin::continuation::ClusterContinuation;
+use crate::origin::initial_state::InitialState;
 use crate::replica::{Buffers, Replica};
 use crate::requests::Requests;
+use crate::requests::stage::StageObserver;
 use crate::rollback::{RollbackGuard, rollback_error};
+use crate::scheduled::Scheduled;
 use crate::transfer::SnapshotTransfers;
 
 /// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's
@@ -125,20 +133,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             log: LogState::new(&config, engine.standing().commit, summary.compacted),
             apply: Apply::recover(&config, &summary, restored),
             requests: Requests::new(&identity, &config),
-            scheduled: None,
-            placement: PlacementState::of(&config, E::CAPABILITIES.leadership_transfer),
+            scheduled: Scheduled::default(),
+            placement: Placement::new(&config, E::CAPABILITIES.leadership_transfer),
             succession: Succession::default(),
-            health: None,
+            health: HealthChecks::default(),
             log_clock: LogClock::default(),
             transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
-            unsupported_peers: UnsupportedPeers::new(),
-            pending_probes: Vec::new(),
-            transit: EntriesInTransit::default(),
+            unsupported_peers: UnsupportedPeers::default(),
+            large_frames: LargeFrames::default(),
             frame_limit: FrameLimit::default(),
             commit_watch: CommitWatch::default(),
-            report_applied_at: Time::ZERO,
+            learner_reports: LearnerReports::default(),
             defers_commit_notice: false,
             stopped: None,
             buffers: Buffers::default(),
@@ -185,6 +192,130 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.out.apply.clear(); // the state machine has already restored the snapshot
         }
         self.step(Event::Applied(restored));
+    }
+
+    /// Connects this replica with the applier of its node. Call it before any other method, after
+    /// the applier has restored the newest snapshot. `keeps_snapshots` says whether the node's
+    /// storage supports snapshots.
+    ///
+    /// # Errors
+    /// [`StartError`] if the snapshot or the state machine's data belongs to another cluster than
+    /// the log, or if the only initial member cannot write its initial state.
+    pub fn attach<S: StateMachine>(
+        &mut self,
+        applier: &mut Applier<S>,
+        keeps_snapshots: bool,
+    ) -> Result<(), StartError> {
+        self.attach_erased(applier.erased_mut(), keeps_snapshots)
+    }
+
+    /// Connects this replica with an applier like [`attach`](Self::attach).
+    pub fn attach_erased(
+        &mut self,
+        applier: &mut AnyApplier,
+        keeps_snapshots: bool,
+    ) -> Result<(), StartError> {
+        let node = self.identity().node;
+        applier
+            .share_origin(&self.shared_origin())
+            .map_err(|Failure(problem)| StartError::Log { node, problem })?;
+        applier.set_initial_members(self.members.removal.committed_membership());
+        self.set_machine_version(applier.supported_version().machine);
+        self.version_agreed(applier.cluster_version());
+        let is_only_voter = self.engine().membership().voters() == [node];
+        // The state that was passed to the builder needs a digest only if no snapshot, entry or
+        // earlier start has replaced or checked it.
+        let has_initial_state = applier.has_initial_state() && !applier.has_stored_cluster_id();
+        let initial = if has_initial_state {
+            match applier.initial_state(keeps_snapshots) {
+                Ok(state) => {
+                    self.members.before_log.set_initial(&state);
+                    Some(state)
+                }
+                // The only voter has to save the state as a snapshot during this start, so report
+                // the failure now.
+                Err(Failure(cause))
+                    if keeps_snapshots && is_only_voter && self.is_bootstrapping() =>
+                {
+                    return Err(StartError::Log {
+                        node,
+                        problem: initial_state_error(&cause),
+                    });
+                }
+                Err(_) => Some(InitialState::UNWRITABLE),
+            }
+        } else {
+            None
+        };
+        if self.is_bootstrapping() {
+            self.members.versions.is_cluster_new = has_initial_state;
+            // Initial members compare their states, also a state that was restored from a backup.
+            // The only voter compares nothing.
+            if initial.is_none() && !is_only_voter {
+                self.members.bootstrap_with(Some(applier.restored_state()));
+            } else {
+                self.members.bootstrap_with(initial);
+            }
+            self.continue_bootstrap();
+        } else if keeps_snapshots && initial.is_none_or(|state| state.index > Index::ZERO) {
+            // The state may hold data that no entry contains, so a new member may need a snapshot
+            // instead of entry 1.
+            self.guard_first_entry(applier.machine().applied().unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    /// Makes the ID of the cluster that this node bootstraps begin with `lineage`. Call it before
+    /// [`attach`](Self::attach).
+    pub fn continue_lineage(&mut self, lineage: Option<Lineage>) {
+        self.members.continue_lineage(lineage);
+    }
+
+    /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged`
+    /// cannot be used. Call it before [`attach`](Self::attach). The replica must have been created
+    /// with the snapshot mark that its log records.
+    pub fn fetch_state(&mut self, damaged: Index) {
+        self.transfers.fetch_state(damaged, &mut self.apply);
+    }
+
+    /// Sets the state machine version that this node runs. The default is 0.
+    pub fn set_machine_version(&mut self, machine: u32) {
+        self.members.versions.own = ClusterVersion::with_machine(machine);
+    }
+
+    /// Sets the schema of this node's commands, which is unknown until then.
+    pub fn set_command_form(&mut self, schema: PayloadSchema) {
+        self.members.versions.schemas.set_own(Arc::new(schema));
+    }
+
+    /// Replaces the options and the command schema with equal values that the groups of a host
+    /// share, to save memory.
+    pub fn share_config(&mut self, config: Arc<NodeConfig>, schema: Arc<PayloadSchema>) {
+        self.apply.queue.share_config(config.clone());
+        self.cx.config = config;
+        self.members.versions.schemas.set_own(schema);
+    }
+
+    /// Sets the address at which other nodes reach this node.
+    pub fn advertise(&mut self, address: Option<String>) {
+        self.members.peers.records.own = address;
+    }
+
+    /// Sets the functions that learn of each change of a request's [`Stage`].
+    pub fn observe_stages(&mut self, proposals: StageObserver<P>, reads: StageObserver<R>) {
+        self.requests.proposals.observer = proposals;
+        self.requests.reads.observer = reads;
+    }
+
+    /// Makes this replica respond to health queries. The driver must then call
+    /// [`advance_health`](Self::advance_health).
+    pub const fn enable_health_checks(&mut self, now: Time) {
+        self.cx.health_enabled_at = Some(now);
+    }
+
+    /// Sets the size in bytes of the largest frame that the transport sends.
+    pub const fn set_send_bytes_max(&mut self, bytes_max: usize) {
+        self.frame_limit.set_bytes_max(bytes_max);
     }
 }
 

@@ -1,0 +1,414 @@
+//! [`Replica::advance`], which lets every part do the work that is due, and the deadline of its
+//! next call.
+//!
+//! There is no dispatch by timer. Each part keeps its own timers, and reports [`Time::MAX`] for a
+//! timer that is not set.
+
+use quorate_consensus_api::{Engine, Error, Event, Index, LogTime, NodeId, SnapshotMark, Time};
+use quorate_mutation::mutated;
+
+use crate::apply::committed_entries::NextEntry;
+use crate::context::Activity;
+use crate::context::outputs::ApplyWork;
+use crate::format::agreement::Agreement;
+use crate::leadership::succession::RESTORING;
+use crate::members::leaderless::changes_leaderless;
+use crate::replica::Replica;
+use crate::requests::stage::Stage;
+
+impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Does all pending work: timers, queued proposals and reads, the next log write, and the
+    /// dispatch of committed entries. `wall` is this node's wall clock, which is one input to log
+    /// time.
+    pub fn advance(&mut self, now: Time, wall: LogTime) {
+        if self.stopped.is_some() {
+            return;
+        }
+        self.cx.now = now;
+        self.cx.wall = wall;
+        debug_assert!(
+            !self.members.is_steady()
+                || self.members.has_no_work(self.engine.membership(), &self.cx),
+            "steady members have no work"
+        );
+        self.maintain_members(Self::continue_bootstrap);
+        if now >= self.tick_at() {
+            // The state machine may have restored a newer snapshot than the engine knows of.
+            let known = self.apply.queue.applied().min(self.cx.engine_status.commit);
+            self.step(Event::Applied(known));
+            self.step(Event::Tick);
+            self.commit_watch.sample(&self.engine, &self.cx);
+            self.review_contacts();
+        }
+        self.maintain_members(Self::review_contacts);
+        self.requests.forwarding.backoff.clear_if_over(now);
+        if self.cx.activity == Activity::Awake {
+            self.maintain_members(Self::exchange_versions);
+        }
+        if !self.members.is_bootstrapping() {
+            self.advance_as_member(now);
+        }
+        self.maintain_members(Self::run_admin_requests);
+        if self.requests.proposals.has_expired(now) {
+            self.requests.proposals.expire(now);
+        }
+        if !self.requests.reads.has_no_work() {
+            let applied = self.apply.queue.applied();
+            self.requests
+                .end_reads(self.cx.now, self.log.commit(), applied, &mut self.out.reads);
+        }
+        if self.out.write.is_none() {
+            self.out.write = self.log.next_write(now);
+            self.release_held();
+        }
+        self.maintain_members(Self::review_members);
+        self.large_frames.advance(
+            &mut self.engine,
+            &self.log,
+            &mut self.requests,
+            &mut self.cx,
+        );
+        self.log.shrink_cache(self.apply.queue.is_restoring());
+    }
+
+    /// The part of [`advance`](Self::advance) that runs only after the bootstrap.
+    #[inline]
+    fn advance_as_member(&mut self, now: Time) {
+        if self.log.disk_space.is_full() {
+            self.requests.proposals.fail_queued(&Error::StorageFull);
+        }
+        if self.succession.is_check_due(&self.cx) {
+            self.check_succession();
+        }
+        if self.is_in_long_restore(now) {
+            self.requests.proposals.fail_unproposed(&RESTORING);
+        }
+        self.maintain_members(Self::check_removal);
+        if self.requests.proposals.has_expired(now) {
+            self.requests.proposals.is_apply_behind =
+                self.apply.is_behind(self.log.commit(), &self.cx);
+            self.requests.proposals.expire_unproposed(now);
+        }
+        if !self.scheduled.is_empty() {
+            self.scheduled.propose(
+                self.apply.queue.applied(),
+                self.engine.membership(),
+                &self.members.versions,
+                &self.log_clock,
+                &mut self.requests,
+                &mut self.cx,
+            );
+        }
+        if self.cx.activity == Activity::Awake {
+            self.maintain_members(Self::maintain_addresses);
+            let may_have_sessions = self.apply.snapshot() > Index::ZERO;
+            if self
+                .log_clock
+                .advance(&self.engine, may_have_sessions, &mut self.cx)
+            {
+                self.requests.propose_time_tick(self.cx.now);
+            }
+            if !self.members.is_steady() || !self.requests.proposals.is_idle() {
+                self.propose_queued();
+            }
+        }
+        if self.placement.advance(&self.cx) {
+            self.run_placement_round();
+        }
+        if !self.requests.reads.has_no_work() {
+            self.begin_reads();
+        }
+        if !self.transfers.is_empty() {
+            self.retry_transfers();
+        }
+        if self.apply.is_trim_pending() {
+            self.trim_log(None);
+        }
+        self.apply.complete_snapshot_waiters(&mut self.cx);
+        self.apply_committed();
+        if self.requests.proposals.awaits_events() {
+            self.update_stages();
+        }
+        if !self.defers_commit_notice && self.has_unsent_commit() {
+            // No entry has carried the commit index, so the engine sends it alone.
+            self.step(Event::FlushCommit);
+        }
+    }
+
+    /// Runs membership upkeep, unless the members are steady, which is the common case.
+    #[inline]
+    fn maintain_members(&mut self, work: fn(&mut Self)) {
+        if !self.members.is_steady() {
+            work(self);
+        }
+    }
+
+    /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a
+    /// reachable leader they stay queued.
+    fn propose_queued(&mut self) {
+        let effective = self.engine.membership();
+        let proposals = &mut self.requests.proposals;
+        if !self.members.is_steady()
+            && !self
+                .members
+                .versions
+                .schemas
+                .refuse_unreadable(effective, proposals, &mut self.cx)
+        {
+            return;
+        }
+        while let Some(entry) =
+            self.requests
+                .next_local_entry(&self.engine, &self.log_clock, &mut self.cx)
+        {
+            let generation = self.cx.engine_status.generation;
+            let sequence = entry.proposal.sequence;
+            let now = self.cx.now;
+            self.placement.count_writes(&entry);
+            self.step(Event::Propose(entry));
+            self.requests
+                .proposals
+                .mark_proposed(sequence, Stage::Quorum, now);
+            if self.stopped.is_some() || self.cx.engine_status.generation != generation {
+                return;
+            }
+        }
+    }
+
+    /// Reports the stages that proposals have reached by a write, a commit or a rejection.
+    fn update_stages(&mut self) {
+        self.requests.proposals.update_stages(
+            self.cx.now,
+            self.log.commit(),
+            |seq| self.log.writes.is_durable(seq),
+            self.apply.queue.may_run_ahead(),
+        );
+    }
+
+    /// Requests a read index for all queued reads, with one round for lease reads and another for
+    /// the other reads.
+    fn begin_reads(&mut self) {
+        let Some(target) = self.requests.prepare_reads(&self.cx) else {
+            return;
+        };
+        while let Some(event) = self.requests.next_local_read(target, &mut self.cx) {
+            self.step(event);
+        }
+    }
+
+    /// Dispatches committed entries to the state machine, and requests a snapshot if one is due.
+    fn apply_committed(&mut self) {
+        if self.apply.repairs.has_work() {
+            self.advance_repairs();
+        }
+        if self.transfers.is_fetching() {
+            return self.transfers.request_state(
+                self.log.commit(),
+                self.engine.membership(),
+                &mut self.requests,
+                &mut self.cx,
+            );
+        }
+        let durable = self.log.durable_commit();
+        self.apply.queue.mark_durable_upto(durable);
+        loop {
+            let entry = match self.apply.next_entry(durable, &self.log, &mut self.cx) {
+                NextEntry::Ready(entry) => entry,
+                NextEntry::Loading => return,
+                NextEntry::Unavailable => break,
+            };
+            if entry.index == Index(1)
+                && let Err(cause) = self.members.before_log.check(&self.cx)
+            {
+                return self.stop(cause);
+            }
+            self.apply
+                .dispatch(&entry, durable, self.engine.membership(), &self.cx);
+            self.members.record_committed(self.cx.now, &entry);
+            self.log_clock.observe_entry(self.cx.now, &entry);
+            if let Some(agreement) = Agreement::in_entry(&entry) {
+                if let Some(id) = agreement.cluster_id {
+                    self.cluster_id_committed(id);
+                }
+                self.version_agreed(agreement.version);
+            }
+            let tickets = self.requests.proposals.take(self.cx.now, entry.proposal);
+            self.out.apply.push(ApplyWork::Entry { entry, tickets });
+        }
+        self.requests
+            .mark_dispatched_before(self.apply.queue.next());
+        if self
+            .apply
+            .begin_snapshot_if_due(durable, &self.engine, &self.log, &self.cx)
+        {
+            self.out.apply.push(ApplyWork::Snapshot);
+        }
+    }
+
+    /// Ends the failed reads whose entries are compacted, and continues the repairs.
+    #[cold]
+    fn advance_repairs(&mut self) {
+        for load in self.apply.repairs.take_ended_loads() {
+            self.loaded(self.cx.now, &load, Ok(Vec::new()));
+        }
+        self.apply
+            .advance_repairs(&self.log, &mut self.requests, &self.cx);
+    }
+
+    /// Compacts the log behind the snapshot `new`, or with `None` behind the previous snapshot.
+    #[cold]
+    pub(super) fn trim_log(&mut self, new: Option<SnapshotMark>) {
+        let needed = self.transfers.needed();
+        if let Some(event) =
+            self.apply
+                .trim_log(new, needed, &self.log, &self.log_clock, &mut self.cx)
+        {
+            self.step(event);
+        }
+    }
+
+    /// Resends the chunks that have timed out, ends failed transfers, and checks the delegated
+    /// transfers.
+    #[cold]
+    fn retry_transfers(&mut self) {
+        self.transfers.cancel_unless_sender::<E>(&self.cx);
+        while let Some(failed) = self.transfers.retry(&mut self.cx) {
+            self.end_transfer(failed, None);
+        }
+        self.transfers.check_delegations(&mut self.cx);
+        self.transfers
+            .resume_deferred(self.engine.membership(), &mut self.apply, &mut self.cx);
+    }
+
+    /// Ends this node's transfer to `to`. `upto` is the snapshot's index, or `None` after a
+    /// failure.
+    pub(super) fn end_transfer(&mut self, to: NodeId, upto: Option<Index>) {
+        if self.transfers.end(to, upto, &mut self.cx) {
+            self.snapshot_sent(to, upto);
+        }
+    }
+
+    /// Reports the end of a transfer to this node's engine. `upto` is the snapshot's index, or
+    /// `None` after a failure.
+    pub(super) fn snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
+        if let Some(upto) = upto {
+            self.apply
+                .retention
+                .retain_for(self.cx.now, to, upto.next());
+        }
+        self.step(Event::SnapshotSent { to, upto });
+    }
+
+    /// Runs a round if it is due, and reports this member's impairment. On the leader, also updates
+    /// the engine's order of successors, and hands over if necessary.
+    #[cold]
+    fn check_succession(&mut self) {
+        let is_restoring = self
+            .transfers
+            .lacks_snapshot(self.log.commit(), &self.apply);
+        let effective = self.engine.membership();
+        self.succession.check(
+            is_restoring,
+            self.effects.newest_write(),
+            effective,
+            &self.cx,
+        );
+        if E::CAPABILITIES.leadership_transfer || changes_leaderless::<E>() {
+            if let Some(impairment) = self.impairment() {
+                self.succession.report(impairment, effective, &mut self.cx);
+            }
+            if self.cx.leads() {
+                self.ranking().order_successors(&mut self.engine);
+                self.hand_over_if_impaired();
+            }
+        }
+    }
+
+    /// Begins a transfer if this leader has a lasting impairment, and a voter is less impaired.
+    fn hand_over_if_impaired(&mut self) {
+        let Some(cause) =
+            self.succession
+                .lasting_impairment(&self.log, &self.apply, &self.transfers, &self.cx)
+        else {
+            return;
+        };
+        if mutated("node/hands-over-to-equal") {
+            self.try_transfer(None);
+        }
+        // After a refusal, the next check causes another attempt.
+        if !self.members.admin.is_transferring
+            && self
+                .succession
+                .is_handover_due(cause, &self.ranking(), &self.transfers, &self.cx)
+            && self.try_transfer(None)
+        {
+            self.succession.record_handover(cause, &self.cx);
+        }
+    }
+
+    /// Runs a round of leader placement.
+    #[cold]
+    fn run_placement_round(&mut self) {
+        self.placement.run_round(
+            self.is_impaired(),
+            self.ranking(),
+            &self.engine,
+            &mut self.cx,
+        );
+    }
+
+    /// Returns the engine's next deadline: an election timeout, a heartbeat or a retry.
+    #[inline]
+    fn tick_at(&self) -> Time {
+        let Self {
+            cx,
+            engine,
+            members,
+            ..
+        } = self;
+        // A leaderless engine knows its store, and needs ticks to catch up.
+        let may_tick = members.is_steady()
+            || members.may_tick(engine.membership(), cx)
+            || (changes_leaderless::<E>() && !members.is_bootstrapping());
+        if may_tick && cx.activity != Activity::Quiescent {
+            engine.deadline()
+        } else {
+            Time::MAX
+        }
+    }
+
+    /// Returns the time at which the driver must call [`advance`](Self::advance) again, if no input
+    /// arrives earlier.
+    pub fn deadline(&self) -> Time {
+        let Self {
+            requests,
+            transfers,
+            members,
+            ..
+        } = self;
+        let timers = [
+            self.tick_at(),
+            requests.next_deadline(),
+            // A path for large frames is probed.
+            self.cx.large_paths.deadline(),
+            // The timer of the state machine is due, or the labels are proposed again.
+            if self.scheduled.is_empty() || members.is_bootstrapping() {
+                Time::MAX
+            } else {
+                self.scheduled
+                    .deadline(&self.engine, &self.log_clock, &self.cx)
+            },
+            if transfers.is_empty() {
+                Time::MAX
+            } else {
+                transfers.next_deadline()
+            },
+            if members.is_steady() {
+                Time::MAX
+            } else {
+                members.next_deadline(&self.cx)
+            },
+        ];
+        timers.into_iter().fold(Time::MAX, Time::min)
+    }
+}
