@@ -22,6 +22,9 @@ const CLUSTER_IDS: u32 = 1;
 const KEYS: u32 = 2;
 
 /// A version that a member runs, or that all members have agreed on.
+///
+/// The *agreed version*, or *cluster version*, is the version that all members support, as the log
+/// records it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 #[non_exhaustive]
 pub struct ClusterVersion {

@@ -4,8 +4,7 @@
 //! Each is an [`InternalRequest`] in a `Sessions` entry. A node proposes them only after all
 //! members have agreed on a version that knows them.
 //!
-//! A *timer* is a command that the state machine wants applied at a given time. *Labels* are a
-//! member's key-value pairs, such as its zone.
+//! *Labels* are a member's key-value pairs, such as its zone.
 
 use std::collections::BTreeMap;
 

@@ -2,9 +2,6 @@
 //!
 //! A node stores the origin in the hard state of its log and in its snapshots.
 //! `docs/dev/store-identity.md` explains how members get it.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *lineage* is a prefix of the cluster
-//! ID, which a new cluster takes over from an earlier one.
 
 pub(crate) mod continuation;
 pub(crate) mod initial_state;
@@ -18,6 +15,8 @@ use sha2::{Digest, Sha256};
 use crate::origin::initial_state::{InitialState, NO_DIGEST};
 
 /// The data that distinguishes a cluster from other clusters of the same name.
+///
+/// The *origin* is the cluster ID, with the digest of the cluster's initial state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Origin {
     /// The random ID of the cluster.

@@ -1,7 +1,4 @@
 //! [`PlacementStatus`]: why the leader is where it is, and how leadership last moved.
-//!
-//! *Placement* moves leadership to the preferred voter. A voter's *rank* is its preference as the
-//! leader, from its priorities and its zone.
 
 use std::fmt;
 use std::time::Duration;

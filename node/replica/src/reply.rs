@@ -1,6 +1,4 @@
 //! [`Reply`]: the response to an applied command, with and without its type.
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again.
 
 use std::any::Any;
 

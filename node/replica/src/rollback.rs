@@ -15,8 +15,6 @@
 //!
 //! Only the owner of the disk decides, and only about a state that its store has asserted. So a
 //! delayed or duplicated message costs a round trip at most, and never stops a node.
-//!
-//! A *store* is a node's disk, identified by a random ID. An *incarnation* is one run of a node.
 
 use std::collections::BTreeMap;
 

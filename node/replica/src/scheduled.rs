@@ -1,13 +1,10 @@
 //! [`Scheduled`]: the entries that a node proposes on behalf of its applier. There are two kinds:
 //!
-//! * The *timer* is a command that the state machine wants applied at a given log time. It fires
-//!   when an entry with that command is applied.
-//! * The *announcement* is an entry that records this node's labels, such as its zone, in the log.
+//! * The timer is a command that the state machine wants applied at a given log time. It fires when
+//!   an entry with that command is applied.
+//! * The announcement is an entry that records this node's labels, such as its zone, in the log.
 //!
 //! A proposal may be lost, so the node repeats both kinds until the applier withdraws them.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it. *Log time* is the
-//! timestamp of entries, which is equal on all nodes.
 
 use std::time::Duration;
 

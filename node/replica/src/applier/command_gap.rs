@@ -1,7 +1,5 @@
 //! [`CommandGap`]: a part of the log without applied commands. A change stream can pass such a part
 //! after its compaction.
-//!
-//! A *change stream* passes the applied commands to a consumer, in log order.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_consensus_api::{ChangePosition, Index};

@@ -4,8 +4,6 @@
 //! The operator gives each member a random marker, and then proposes the marker as the padding of a
 //! no-op write. A member takes its view after the entry with that write. A member that expects no
 //! marker, for example in a replay, does no work.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it.
 
 use std::sync::Weak;
 

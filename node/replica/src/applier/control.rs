@@ -1,10 +1,5 @@
 //! The applier's part in timers and in passing the members to the state machine.
 //! [`control_entry`](crate::control_entry) has the formats.
-//!
-//! An *announcement* is an entry with which a member records its labels in the log.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it. *Log time* is the
-//! timestamp of entries, which is equal on all nodes.
 
 use std::collections::BTreeMap;
 

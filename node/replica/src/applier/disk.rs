@@ -15,10 +15,6 @@
 //!
 //! Once the journal is larger than the base, a transaction writes a new base and empties the
 //! journal records.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database. The *agreed version* is
-//! the version that all members support, as the log records it. A snapshot's *mark* names its last
-//! entry, and the membership as of that entry.
 
 use std::fmt;
 use std::io::Read;

@@ -3,8 +3,6 @@
 //!
 //! The applier makes one dynamic call for all commands of an entry. The loop over the commands is
 //! compiled with the service's types.
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again.
 
 use std::cell::Cell;
 

@@ -1,7 +1,4 @@
 //! Why applying has failed: the state machine has failed at a position, or the program is too old.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it. The *agreed version*
-//! is the version that all members support, as the log records it.
 
 use quorate_consensus_api::{ApplyContext, ChangePosition, Failure, Incompatibility, Index};
 

@@ -1,10 +1,5 @@
 //! The applier's part in cluster identity. It digests the initial state, checks the cluster ID of
 //! snapshots and of a persistent state machine, and derives session IDs.
-//!
-//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it. The *agreed version*
-//! is the version that all members support, as the log records it.
 
 use std::io;
 

@@ -1,7 +1,4 @@
 //! The snapshot of a state that belongs to no cluster yet.
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again. *Log time* is the
-//! timestamp of entries, which is equal on all nodes.
 
 use std::io::{self, Write};
 

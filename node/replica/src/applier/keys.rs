@@ -6,8 +6,6 @@
 //! A client cannot notice that its key was forgotten. So a key stays for the whole retention, and a
 //! full table refuses new keys. Only responses are dropped early. Keys and responses both leave in
 //! the order of their arrival, so each is a [`PagedQueue`].
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 mod paged_queue;
 mod records;

@@ -1,7 +1,7 @@
-//! [`LateEntries`]: the entries whose timestamp is below the log time at which they were applied.
+//! [`LateEntries`]: the entries whose timestamp is below the highest timestamp before them.
 //!
-//! *Log time* is the highest timestamp so far. A change stream that begins within the log needs
-//! this list, because it does not read the earlier entries.
+//! A change stream that begins within the log needs this list, because it does not read the earlier
+//! entries.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_consensus_api::{Index, LogTime};

@@ -1,9 +1,4 @@
 //! [`AnyApplier`]: owns the state machine, and applies committed entries to it.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database. *Log time* is the
-//! timestamp of entries, which is equal on all nodes. The *agreed version* is the version that all
-//! members support, as the log records it. A snapshot's *mark* names its last entry, and the
-//! membership as of that entry.
 
 pub(crate) mod command_gap;
 pub(crate) mod comparison;

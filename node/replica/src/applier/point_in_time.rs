@@ -1,7 +1,4 @@
 //! [`PointInTime`]: a snapshot that has been taken but not yet written.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *session*
-//! numbers a client's commands, so that a retry is not applied again.
 
 use std::fmt;
 use std::io::{self, Write};

@@ -1,6 +1,4 @@
 //! Encodes the responses that sessions cache.
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again.
 
 use std::cell::RefCell;
 

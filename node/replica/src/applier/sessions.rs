@@ -8,8 +8,6 @@
 //! only on the log and on log time. The cache is bounded in three ways: the client acknowledges
 //! responses, each session has an idle timeout, and [`Limits`] evict the session that would expire
 //! first. A command of an expired session is rejected, and never applied again.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 mod journal;
 mod snapshot;

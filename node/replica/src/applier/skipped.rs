@@ -1,7 +1,5 @@
 //! [`Skipped`]: the commands in the log that were not applied, such as the retries of a session. A
 //! change stream omits them.
-//!
-//! A *change stream* passes the applied commands to a consumer, in log order.
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};

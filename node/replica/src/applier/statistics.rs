@@ -1,7 +1,4 @@
 //! [`Statistics`]: the applier's timers and sessions, for the metrics.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it. A *session* numbers a
-//! client's commands, so that a retry is not applied again.
 
 use std::mem;
 

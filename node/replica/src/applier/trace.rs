@@ -1,8 +1,5 @@
 //! [`Trace`]: the commands that the applier executes in an offline replay, with their responses.
 //! Also the steps that only a rehearsal takes: it raises the version, and fires timers.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes. The *agreed version* is the
-//! version that all members support, as the log records it.
 
 use std::fmt;
 use std::sync::Mutex;

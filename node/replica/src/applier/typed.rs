@@ -1,9 +1,4 @@
 //! [`Applier`]: an [`AnyApplier`] that keeps the type of its state machine.
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again. *Log time* is the
-//! timestamp of entries, which is equal on all nodes. A snapshot's *mark* names its last entry, and
-//! the membership as of that entry. The *cluster version* is the version that all members support,
-//! agreed through the log.
 
 use std::io::Read;
 

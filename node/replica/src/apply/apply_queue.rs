@@ -1,8 +1,5 @@
 //! [`ApplyQueue`]: flow control for committed entries on their way to the state machine, and the
 //! reasons for a snapshot.
-//!
-//! An entry is *dispatched* once it is passed to the state machine. A *host* is a process that runs
-//! replicas of many consensus *groups*.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,6 +13,8 @@ use crate::context::Context;
 use crate::context::outputs::{Action, Load, LoadPurpose};
 
 /// Tracks which entries were dispatched to the state machine and which are applied.
+///
+/// An entry is *dispatched* once it is passed to the state machine.
 #[derive(Debug)]
 pub(crate) struct ApplyQueue {
     config: Arc<NodeConfig>,

@@ -4,9 +4,6 @@
 //! machine. So after a start, it knows nothing about the entries behind its snapshot. If a
 //! compaction depends on those entries, the node first *measures* them: it reads them once, in the
 //! background. A start itself reads nothing, and the storage needs no support.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. *Log time* is the
-//! timestamp of entries, which is equal on all nodes.
 
 use quorate_consensus_api::{Entry, Index, LogSummary, LogTime, SnapshotMark, StorageError};
 

@@ -1,6 +1,4 @@
 //! [`LogTimes`]: finds the entries that are older than a given log time, from sampled times.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::collections::VecDeque;
 use std::time::Duration;

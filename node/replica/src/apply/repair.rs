@@ -4,9 +4,6 @@
 //! by its mark, store and length, but two snapshots of the same state may differ in their bytes.
 //! With the same index, a peer could resume a transfer and join parts of both. So if the damaged
 //! snapshot has the latest state, the node first commits an entry without effect.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *store* is a
-//! node's disk, identified by a random ID.
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 //! snapshots of the voters, so that the disks of a quorum are free while one voter writes.
 //!
 //! A snapshot is due at the latest one *interval* after the previous snapshot. It is due earlier at
-//! the voter's *turn*. Turns are one interval apart, and the turns of the voters divide each
+//! the voter's turn. Turns are one interval apart, and the turns of the voters divide each
 //! interval evenly. They depend on the position in the log and not on earlier snapshots, so a voter
 //! returns to its turn after any other snapshot, without a message.
 //!

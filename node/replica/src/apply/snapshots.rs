@@ -1,6 +1,4 @@
 //! Requests for a snapshot of this node's state.
-//!
-//! An entry is *dispatched* once it is passed to the state machine.
 
 use quorate_consensus_api::{Error, Index};
 

@@ -2,7 +2,7 @@
 //!
 //! Engines and forwarded proposals need the order of the data lane, or they lose work. So all data
 //! frames for a peer take the same path, and a change of the path waits until the previous path is
-//! empty. A *probe* follows the frames on their path, and its acknowledgement shows that.
+//! empty. A probe follows the frames on their path, and its acknowledgement shows that.
 //!
 //! ```text
 //!            large frame          probe acknowledged        no large frame for a heartbeat

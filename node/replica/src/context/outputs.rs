@@ -1,8 +1,4 @@
 //! [`Outputs`]: the network, disk and state machine work that a replica passes to its driver.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. A snapshot's *mark* names
-//! its last entry, and the membership as of that entry. A *store* is a node's disk, identified by a
-//! random ID.
 
 use std::ops::Range;
 

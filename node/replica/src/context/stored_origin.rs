@@ -1,7 +1,5 @@
 //! [`StoredOrigin`]: stores the origin of a cluster in front of the engine's hard state.
 //!
-//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
-//!
 //! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So
 //! no storage needs to know about cluster IDs, and no entry is durable before the ID of its
 //! cluster.

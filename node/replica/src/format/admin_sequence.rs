@@ -1,7 +1,7 @@
 //! [`AdminSequence`]: the two highest bits of the sequence number in a `ProposalId`.
 //!
-//! These bits distinguish admin requests from commands. An *incarnation* is one run of a node, and
-//! numbers its requests from the start.
+//! These bits distinguish admin requests from commands. Each incarnation numbers its requests from
+//! the start.
 
 /// Bit that is set for every change of the membership or of the leader, and for no command.
 const ADMIN: u64 = 1 << 63;

@@ -10,8 +10,7 @@
 //!  16 bytes  the cluster ID, if the version has cluster IDs
 //! ```
 //!
-//! The *cluster version* is the version that all members support, agreed through the log. A
-//! `Sessions` entry otherwise holds client commands, each prefixed with a `SessionOp`.
+//! A `Sessions` entry otherwise holds client commands, each prefixed with a `SessionOp`.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{ClusterId, Entry, EntryKind, Wire};

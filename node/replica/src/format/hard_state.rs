@@ -20,8 +20,6 @@
 //!  8 bytes  ff "engine" 01
 //!           the continuation
 //! ```
-//!
-//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Optional, Rest};

@@ -5,9 +5,7 @@
 //!  5        16 bytes of the key's SHA-256, 12 bytes of the fingerprint's SHA-256
 //! ```
 //!
-//! A *session* numbers a client's commands, so that a retry is not applied again. An *idempotency
-//! key* does the same for a single command, and the client chooses it. The *fingerprint* tells a
-//! retry from another command with the same key.
+//! A key and a fingerprint belong to a command with an idempotency key.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{Commands, PayloadError, RecordError, SessionOp};
@@ -23,7 +21,7 @@ const _: () = assert!(KEYED_BYTES <= SessionOp::BYTES_MAX);
 
 /// The hash that stands for an idempotency key.
 pub(crate) type KeyHash = [u8; 16];
-/// The hash that stands for a fingerprint.
+/// The hash of a *fingerprint*, which tells a retry from another command with the same key.
 pub(crate) type FingerprintHash = [u8; 12];
 
 /// The header of a command with an idempotency key.

@@ -10,8 +10,7 @@
 //!  no-op write   close of session 0.3; in a comparison of replicas, its padding is the marker
 //! ```
 //!
-//! A session ID is written as `index.offset`. *Log time* is the timestamp of entries, which is
-//! equal on all nodes.
+//! A session ID is written as `index.offset`.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{Commands, Entry, EntryKind, Index, LogTime, SessionId, SessionOp};

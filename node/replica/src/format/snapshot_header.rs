@@ -8,10 +8,6 @@
 //!          after an origin: the state of timers and labels, the skipped commands, and the position after the last command,
 //!          as far as the writer knew them
 //! ```
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes. The *agreed version* is the
-//! version that all members support, as the log records it. The *origin* is the cluster ID, with
-//! the digest of the cluster's initial state.
 
 use std::io::{self, Read, Write};
 

@@ -1,6 +1,4 @@
 //! [`SessionIdKind`]: the request for a unique session ID, as the payload of a `SessionOp::Open`.
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again.
 
 /// The payload of a [`SessionOp::Open`](quorate_consensus_api::SessionOp::Open) that requests a session ID
 /// which is unique across clusters.

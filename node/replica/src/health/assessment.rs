@@ -1,7 +1,5 @@
 //! Derives the problems of a cluster from the reports of its members. Each cause gives a single
 //! problem.
-//!
-//! The *observer* is the member that runs the health check.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

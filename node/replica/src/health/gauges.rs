@@ -1,6 +1,4 @@
 //! [`HealthGauge`]: the metrics of the health model.
-//!
-//! The *observer* is the member that runs the health check.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Derives a member's own problems from its disk, its certificates and the conditions that its
 //! parts report.
-//!
-//! *Findings* are what the storage, the transport and the service report to a health check.
 
 use std::time::Duration;
 

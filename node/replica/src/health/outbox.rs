@@ -2,7 +2,7 @@
 //! outbox that is stuck.
 //!
 //! Events have no timestamps, so an event waits from the time at which the deliverer finds it to be
-//! the oldest event. The *deliverer* is the member that currently delivers the events.
+//! the oldest event.
 
 use std::time::Duration;
 

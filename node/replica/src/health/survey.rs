@@ -3,9 +3,6 @@
 //! The target of a check is the highest commit index that any member had when it was first asked.
 //! A member lags if it does not reach the target before the timeout. So lag is measured in time,
 //! and is independent of the write rate and the size of entries.
-//!
-//! The *observer* is the member that runs the health check. A *store* is a node's disk, identified
-//! by a random ID.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,8 +4,6 @@
 //! timer. A periodic timer changes its time, and so does a backlog of different times. Equal steps
 //! through a backlog repeat too, and differ from a loop only in that they end. So only a timer that
 //! repeats for long is a problem.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::time::Duration;
 

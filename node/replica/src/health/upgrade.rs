@@ -1,7 +1,6 @@
 //! The progress of an upgrade in a [`Health`], and the encoding of the fields that it needs.
 //!
-//! Those fields are appended to the encoding of the other fields. The
-//! *agreed version* is the version that all members support, as the log records it.
+//! Those fields are appended to the encoding of the other fields.
 
 use crate::health::{Contact, Health, MemberHealth, MemberReport};
 

@@ -1,7 +1,7 @@
 //! [`CommitWatch`]: detects a commit index that stands still behind the end of the log.
 //!
 //! The member still exchanges heartbeats with a quorum, so no other problem shows the standstill,
-//! and no election ends it. A *generation* is a term or a ballot.
+//! and no election ends it.
 
 use quorate_consensus_api::health::{Condition, ProblemKind};
 use quorate_consensus_api::{Engine, Generation, Index, Time};

@@ -3,7 +3,6 @@
 //! The driver enables health checks, because a report includes findings of the storage and the
 //! transport.
 //!
-//! A *store* is a node's disk, identified by a random ID. An *incarnation* is one run of a node.
 //! The *target* of a check is the commit index that every member must reach.
 
 pub(crate) mod commit_watch;

@@ -6,9 +6,9 @@
 //! preempting it. [`LargePaths`](crate::context::large_paths::LargePaths) keeps the order of the data lane, and drops retransmissions of entries
 //! that are still in transit.
 //!
-//! Both rely on *probes*. A probe follows the frames on their path, so its acknowledgement shows
-//! that those frames have arrived or are lost. The engine never sees a probe. If a transport
-//! reorders a probe, the engine merely sees reordered or duplicated frames.
+//! Both rely on probes. A probe follows the frames on their path, so its acknowledgement shows that
+//! those frames have arrived or are lost. The engine never sees a probe. If a transport reorders a
+//! probe, the engine merely sees reordered or duplicated frames.
 
 mod transit;
 

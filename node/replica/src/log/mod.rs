@@ -1,6 +1,4 @@
 //! [`LogState`]: the replica's view of its log: cached entries, pending writes and free space.
-//!
-//! The *origin* is the cluster ID, with the digest of the cluster's initial state.
 
 pub(crate) mod cache;
 pub(crate) mod disk_space;

@@ -1,8 +1,7 @@
 //! [`LogClock`]: polls the voters' clocks for the [`Timekeeper`], detects local clock skew, and
 //! advances log time in an idle cluster.
 //!
-//! *Log time* is the timestamp of entries, which is equal on all nodes. A *time tick* is an entry
-//! that only advances log time. An *incarnation* is one run of a node.
+//! A *time tick* is an entry that only advances log time.
 
 mod timekeeper;
 

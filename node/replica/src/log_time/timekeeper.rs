@@ -13,8 +13,6 @@
 //!   after they have started. Log time never goes back. It runs slower instead.
 //!
 //! The timekeeper reads no clock. Its callers pass the readings.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,8 +4,6 @@
 //! A frame may be duplicated, delayed or lost. So a node resends its admin request, unchanged,
 //! until it gets the outcome. The leader caches the outcome and sends it again (*Patterns of
 //! Distributed Systems*, "Idempotent Receiver").
-//!
-//! An *incarnation* is one run of a node.
 
 use quorate_consensus_api::{Membership, ProposalId};
 use quorate_retry::{DedupTable, RecentRequests, RequestState};

@@ -8,9 +8,6 @@
 //! A change may take as long as a new member needs to catch up, so a missing response is not a
 //! failure. The node periodically resends the request under the same ID, and the leader
 //! deduplicates it.
-//!
-//! A *generation* is a term or a ballot. An *incarnation* is one run of a node. The *effective*
-//! membership is the engine's membership, which may be uncommitted.
 
 pub(crate) mod leader_side;
 pub(crate) mod quorum_check;

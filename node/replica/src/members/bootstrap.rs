@@ -6,7 +6,7 @@
 //! records the store of each initial member. Until a node knows all of them, it cannot vote, and
 //! its engine gets no events.
 //!
-//! **Invariant:** a new store can vote only after *every* other initial member has responded to
+//! **Invariant:** a new store can vote only after **every** other initial member has responded to
 //! *this store*, and none of them has recorded another store for the same node ID.
 //!
 //! This is sufficient. Suppose that a quorum acknowledges an entry, and its member A loses its
@@ -16,9 +16,6 @@
 //!
 //! A majority is not sufficient. A majority that bootstraps without the third member is
 //! indistinguishable from a node with a lost store plus a member that was offline all along.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
-//! in a handshake. A *verdict* says which store the sender has recorded for the receiver.
 
 pub(crate) mod decision;
 

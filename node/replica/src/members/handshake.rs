@@ -3,13 +3,9 @@
 //!
 //! Store IDs are random, so a store that the membership records belongs to the cluster. With any
 //! other store, the node first exchanges a [`Hello`], and drops the store's messages until then.
-//! The hello is attached to store queries, and to the *verdicts* that respond to them with the
-//! store that is recorded for the querying node. So the handshake works on every transport, and
-//! for each group of a host.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
-//! in a handshake. The *origin* is the cluster ID, with the digest of the cluster's initial state.
-//! The *effective* membership is the engine's membership, which may be uncommitted.
+//! The hello is attached to store queries, and to the verdicts that respond to them with the store
+//! that is recorded for the querying node. So the handshake works on every transport, and for each
+//! group of a host.
 
 use std::collections::BTreeMap;
 

@@ -8,8 +8,6 @@
 //! A member that reaches no quorum acts like a member without a leader.
 //!
 //! No change begins before the members have agreed on the level that has such membership entries.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use quorate_consensus_api::{Engine, Index, NodeId};
 

@@ -1,14 +1,7 @@
 //! [`Members`]: everything that concerns the membership: bootstrap, store IDs, admin requests,
 //! addresses, versions and removal.
 //!
-//! The modules here share these terms:
-//!
-//! * A *store* is a node's disk, identified by a random ID. The membership records each member's
-//!   store.
-//! * The *effective* membership is the membership that the engine uses. It may be uncommitted.
-//! * A *hello* identifies the sender's cluster in a handshake. A *verdict* says which store the
-//!   sender has recorded for the receiver.
-//! * The *origin* is the cluster ID, with the digest of the cluster's initial state.
+//! The *effective* membership is the membership that the engine uses. It may be uncommitted.
 
 pub(crate) mod admin_dedup;
 pub(crate) mod admin_requests;

@@ -1,4 +1,4 @@
-//! Automatic readmission of a *quarantined* member, whose new store replaces a damaged store.
+//! Automatic readmission of a quarantined member, whose new store replaces a damaged store.
 //!
 //! The damaged store's entries are lost. So are its votes and acknowledgements, which another
 //! member may still count. Entries can be replicated again, but votes cannot. So the new store's
@@ -16,8 +16,6 @@
 //!
 //! Each step is an ordinary membership change, and the log determines the next step. So the leader
 //! may change, and any member may stop, between steps.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use quorate_consensus_api::{Membership, NodeId, StoreId};
 

@@ -9,9 +9,6 @@
 //! With a leaderless engine, the removed node may be the only one to know that its removal is
 //! committed, and the members may need this node to learn that. So the evidence of its own log
 //! counts only once a member agrees.
-//!
-//! A *store* is a node's disk, identified by a random ID. The *effective* membership is the
-//! engine's membership, which may be uncommitted.
 
 use std::time::Duration;
 

@@ -8,9 +8,6 @@
 //! * The cluster was bootstrapped without an origin, and may have an initial state. A member sends
 //!   entry 1 only to initial members. When another member needs that entry, the sender takes a
 //!   snapshot and compacts the entry away.
-//!
-//! The *origin* is the cluster ID, with the digest of the cluster's initial state. A *store* is a
-//! node's disk, identified by a random ID.
 
 use quorate_consensus_api::{Incompatibility, Index, LogSummary, Membership, NodeId};
 use quorate_mutation::mutated;

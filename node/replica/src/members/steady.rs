@@ -1,7 +1,5 @@
 //! [`WatchedMembers`]: a dirty flag around [`Members`], which lets a replica skip membership upkeep
 //! for most entries.
-//!
-//! The *effective* membership is the engine's membership, which may be uncommitted.
 
 use std::ops::{Deref, DerefMut};
 

@@ -7,10 +7,6 @@
 //! lagging node has reached that entry. A replaced store can do the same, but it can only name an
 //! entry before its replacement. So it is accepted only for the part of the log in which it still
 //! belonged to the member.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *verdict* says which store the sender
-//! has recorded for the receiver. The *effective* membership is the engine's membership, which may
-//! be uncommitted.
 
 use std::collections::BTreeMap;
 

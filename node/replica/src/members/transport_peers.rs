@@ -1,8 +1,5 @@
 //! [`TransportPeers`]: keeps the transport's peer addresses and store IDs in sync with the
 //! effective membership.
-//!
-//! A *store* is a node's disk, identified by a random ID. The *effective* membership is the
-//! engine's membership, which may be uncommitted.
 
 mod address_discovery;
 mod address_records;

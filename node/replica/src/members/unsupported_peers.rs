@@ -2,9 +2,6 @@
 //!
 //! The TCP transport refuses such a peer in its handshake. On any other transport, the replica
 //! recognizes the peer by a message, and drops its messages until it reports a supported version.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
-//! in a handshake.
 
 use std::collections::BTreeMap;
 

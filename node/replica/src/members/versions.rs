@@ -5,9 +5,6 @@
 //! version. The leader, or the first voter of a leaderless engine, proposes the lowest version once
 //! it has a recent report from every member. If a member is downgraded at that moment, the
 //! agreement entry stops it. A member may offer less than it runs: see [`finalize`].
-//!
-//! The *agreed version* is the version that all members support, as the log records it. A
-//! *command schema* describes the encoding of a program's commands.
 
 mod command_schemas;
 mod finalize;

@@ -1,6 +1,4 @@
 //! [`AdminRequest`]: an operator's request to change a cluster, and its encoding between nodes.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Rest, Unused};

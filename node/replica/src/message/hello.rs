@@ -1,7 +1,4 @@
 //! [`Hello`]: the handshake data that identifies a node's cluster.
-//!
-//! A *store* is a node's disk, identified by a random ID. The *initial state* is the state that
-//! precedes a cluster's first entry.
 
 use bytes::BytesMut;
 use quorate_consensus_api::internal::{Encoding, Optional};

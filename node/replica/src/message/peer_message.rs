@@ -1,8 +1,4 @@
 //! [`PeerMessage`]: the messages between nodes, which also carry those of the engines.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *hello* identifies the sender's cluster
-//! in a handshake. A *verdict* says which store the sender has recorded for the receiver. A
-//! *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 mod clocks;
 mod encoding;

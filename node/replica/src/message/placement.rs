@@ -1,8 +1,6 @@
 //! [`PlacementMessage`]: the messages of leader placement, and their encoding.
 //!
 //! A leader writes only to members that report.
-//!
-//! *Placement* moves leadership to the preferred voter. A *generation* is a term or a ballot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

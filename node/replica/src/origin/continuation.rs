@@ -1,7 +1,7 @@
 //! [`ClusterContinuation`]: the cluster that a log continues after a change of engine.
 //!
-//! It is the hard state of the new log until the member stores the *origin*, which is the cluster
-//! ID with the digest of the cluster's initial state. A voter does that when the bootstrap ends.
+//! It is the hard state of the new log until the member stores the origin. A voter does that when
+//! the bootstrap ends.
 
 use quorate_consensus_api::{ClusterId, Index, wire};
 

@@ -1,8 +1,4 @@
 //! Passes events to the engine, and executes the engine's effects.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *generation* is
-//! a term or a ballot. A message *asserts* a durable state of its sender, such as a vote or an
-//! acknowledgement.
 
 use quorate_consensus_api::{
     After, Effects, Engine, Event, Index, NodeId, Outcome, Outgoing, ProposalId, Sent, SnapshotMark,

@@ -4,7 +4,6 @@
 //! the sources of entries take turns: each source gets at most one entry in a round.
 //!
 //! An *internal command* is a command of quorate's own work, such as a step of a partition's split.
-//! A *time tick* is an entry that only advances log time, the timestamp that all nodes share.
 
 use std::collections::BTreeMap;
 

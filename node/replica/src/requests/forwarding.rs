@@ -1,7 +1,5 @@
 //! [`Forwarding`]: the state for forwarding proposals to the leader, and for deduplicating them on
 //! the leader.
-//!
-//! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use bytes::Bytes;
 use quorate_consensus_api::{Entry, EntryKind, Membership, NodeId, ProposalId};

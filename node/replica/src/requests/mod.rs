@@ -1,8 +1,4 @@
 //! [`Requests`]: the pending proposals and reads.
-//!
-//! A *generation* is a term or a ballot. An entry is *dispatched* once it is passed to the state
-//! machine. `P` and `R` are the *tickets* of proposals and reads: values that are returned with the
-//! result.
 
 mod backlog;
 pub(crate) mod forwarding;

@@ -3,8 +3,6 @@
 //! See *Patterns of Distributed Systems*, "Request Waiting List". A pending entry is keyed by the
 //! [`ProposalId`] that its node assigned. An index would not work as the key, because another
 //! node's entry may end up at that index.
-//!
-//! An *incarnation* is one run of a node.
 
 mod stages;
 

@@ -1,11 +1,9 @@
 //! [`Reads`]: reads that wait for their read index, and then for the state machine to reach that
 //! index.
 //!
-//! A linearizable read requests a read index from the leader. All queued reads share a *round*: one
+//! A linearizable read requests a read index from the leader. All queued reads share a round: one
 //! request to the leader, and one confirmation by a quorum (Ongaro's thesis, section 6.4). A read
 //! has no effect, so a lost round is retried.
-//!
-//! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use std::collections::BTreeMap;
 use std::slice;

@@ -1,7 +1,7 @@
 //! [`Stage`]: what a pending request waits for.
 //!
-//! The replica measures nothing. It reports each change of stage to the driver, with the *tickets*
-//! of the requests: the values that the driver has attached to them.
+//! The replica measures nothing. It reports each change of stage to the driver, with the tickets of
+//! the requests.
 
 use quorate_consensus_api::Time;
 

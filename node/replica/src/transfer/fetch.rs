@@ -5,9 +5,6 @@
 //! protocol as before. Only its state machine waits, as during a long restore. The node requests a
 //! snapshot with the message that delegates a transfer, and names itself as the receiver. A peer
 //! whose snapshot is too old takes a new snapshot, and responds to a later request.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *time tick* is
-//! an entry that only advances log time, the timestamp that all nodes share.
 
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_consensus_api::{Index, Membership, NodeId, Time};

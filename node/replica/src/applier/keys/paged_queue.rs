@@ -1,7 +1,7 @@
 //! [`PagedQueue`]: a queue of bytes in pages of a fixed size.
 //!
-//! A *position* counts all bytes that were ever pushed. A clone shares the pages, and only the last
-//! page ever changes. So a snapshot copies no bytes, and a database stores only the new pages.
+//! A clone shares the pages, and only the last page ever changes. So a snapshot copies no bytes,
+//! and a database stores only the new pages.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,7 +18,7 @@ const POSITION_MAX: u64 = 1 << 62;
 
 type Page = Arc<[u8; PAGE_BYTES as usize]>;
 
-/// The bytes at a range of positions.
+/// The bytes at a range of positions. A *position* counts all bytes that were ever pushed.
 #[derive(Clone, Default)]
 pub(super) struct PagedQueue {
     range: Range<u64>,

@@ -3,8 +3,6 @@
 //! Each page of a queue is a record, and the progress record has the ranges of both queues. A
 //! transaction writes the pages that have grown, and empties the records of the dropped pages. So
 //! the size of a transaction does not depend on the number of keys.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

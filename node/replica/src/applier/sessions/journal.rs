@@ -10,9 +10,6 @@
 //!  3  session  u64 log time  u64 sequence  u64 acknowledged        receive
 //!  4  session  u64 sequence  u8 1, u32 length, bytes; or u8 0      cache a response
 //! ```
-//!
-//! A *state on disk* is a state machine that keeps its state in a database. A *session* numbers a
-//! client's commands, so that a retry is not applied again.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_consensus_api::internal::{Encoding, Optional};

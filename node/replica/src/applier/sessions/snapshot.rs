@@ -7,9 +7,6 @@
 //!    u32  number of responses; per response, by sequence:
 //!      u64  sequence   u32  length, or ffff_ffff if the response is not cached   bytes
 //! ```
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again. *Log time* is the
-//! timestamp of entries, which is equal on all nodes.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

@@ -1,8 +1,4 @@
 //! The leader's side of placement: it records the members' reports, and begins the transfers.
-//!
-//! *Placement* moves leadership to the preferred voter. A voter's *rank* is its preference as the
-//! leader, from its priorities and its zone. Members report to the leader once per *round*, which
-//! is half an election timeout.
 
 use quorate_consensus_api::{Engine, Membership, NodeId, Time};
 

@@ -1,8 +1,5 @@
 //! [`Measurements`]: this member's round trips to the other members, and the write rates that a
-//! leader sees.
-//!
-//! Leader placement estimates write latency from these values, and works in *rounds* of half an
-//! election timeout.
+//! leader sees. Placement estimates write latency from them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,9 +1,8 @@
-//! [`Placement`]: moves leadership to the preferred voter, by zone, priority and write
-//! latency.
+//! [`Placement`]: moves leadership to the preferred voter, by zone, priority and write latency.
 //!
-//! A member with placement options reports to its leader in each *round*, twice per election
-//! timeout. The leader needs no options of its own. It decides when a report arrives, and transfers
-//! leadership only to the sender, which was therefore alive a moment ago.
+//! A member with placement options reports to its leader in each round. The leader needs no options
+//! of its own. It decides when a report arrives, and transfers leadership only to the sender, which
+//! was therefore alive a moment ago.
 //!
 //! Placement sets no timer. Its rounds run when heartbeats advance the replica, so a quiescent
 //! group has no rounds.
@@ -16,9 +15,6 @@
 //!   that it cannot lead.
 //! * A member that loses leadership for any other cause than placement or an operator reports that
 //!   it cannot lead, for a growing backoff.
-//!
-//! A voter's *rank* is its preference as the leader, from its priorities and its zone. A
-//! *generation* is a term or a ballot. A *quiescent* group is idle, and sends no heartbeats.
 
 mod leader;
 mod measurements;

@@ -10,14 +10,13 @@
 //!   that it cannot read its snapshot only once it has tried, so a leader that cannot read its own
 //!   snapshot delegates the transfer first.
 //!
-//! An impaired voter reports to the other voters in each *round*, twice per election timeout. A
-//! healthy voter sends nothing, and is judged by its log. A
-//! lag is an impairment after one round, but lasting only after [`LASTING_ROUNDS`]. So a leader has
-//! the reports of equally slow voters before it would hand over.
+//! An impaired voter reports to the other voters in each round. A healthy voter sends nothing, and
+//! is judged by its log. A lag is an impairment after one round, but lasting only after
+//! [`LASTING_ROUNDS`]. So a leader has the reports of equally slow voters before it would hand
+//! over.
 //!
-//! Succession sets no timer. Its checks run when heartbeats advance the replica, so a *quiescent*
-//! group, which is idle and sends no heartbeats, has no rounds. A *generation* is a term or a
-//! ballot.
+//! Succession sets no timer. Its checks run when heartbeats advance the replica, so a quiescent
+//! group has no rounds.
 
 mod leader;
 mod reports;

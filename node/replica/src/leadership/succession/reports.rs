@@ -1,9 +1,6 @@
 //! [`Reports`]: the exchange of impairments between the voters.
 //!
 //! A report goes to all voters, so that a new leader knows the impairments from its first moment.
-//!
-//! An *impairment* is a reason why a voter would be a poor leader. A *round* is half an election
-//! timeout. A *quiescent* group is idle, and has no rounds.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! The leader's handling of admin requests, both local and forwarded.
-//!
-//! An *admin request* is a membership change or a leadership transfer. The *effective* membership
-//! is the engine's membership, which may be uncommitted. An *incarnation* is one run of a node.
 
 use quorate_consensus_api::{Membership, Outcome, ProposalId, Refusal};
 use quorate_retry::RequestState;

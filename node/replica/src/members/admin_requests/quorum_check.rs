@@ -12,8 +12,6 @@
 //! The node that executes the request may have missed a membership: it may be deposed, or still be
 //! learning the slots of an earlier leader, or its engine has no leader. It could then answer that
 //! nothing needs to change. So the check begins with a linearizable read.
-//!
-//! A *generation* is a term or a ballot. An *incarnation* is one run of a node.
 
 use quorate_consensus_api::quorum::majority;
 use quorate_consensus_api::{

@@ -4,10 +4,6 @@
 //! Each response carries the sender's initial state. A member is *ready* once all others have
 //! responded with the same state. It derives the cluster's origin once all others are ready too.
 //! Release 0.1.3 needs that second round.
-//!
-//! The *origin* is the cluster ID, with the digest of the cluster's initial state. A *store* is a
-//! node's disk, identified by a random ID. A *hello* identifies the sender's cluster in a
-//! handshake.
 
 use quorate_consensus_api::{Identity, Membership, NodeId};
 use quorate_mutation::mutated;

@@ -11,9 +11,6 @@
 //! may be announced first, and the member may restart several times before it moves. Until then the
 //! log also keeps the former address ([`Membership::moves_from`]), and a member that is still there
 //! causes no change.
-//!
-//! A *generation* is a term or a ballot. The *effective* membership is the engine's membership,
-//! which may be uncommitted.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -17,8 +17,6 @@
 //! Members send a digest first, and the full schema only if the digests differ. Commands wait until
 //! the schema arrives. A command that is forwarded too early is rejected, and the sender knows the
 //! schema before it retries.
-//!
-//! A *command schema* describes the encoding of a program's commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,6 +29,8 @@ use crate::requests::proposals::Proposals;
 use crate::requests::queue::client_commands;
 
 /// The command schemas of this node and of its peers.
+///
+/// A *command schema* describes the encoding of a program's commands.
 #[derive(Debug, Default)]
 pub(crate) struct CommandSchemas {
     own: Arc<PayloadSchema>,

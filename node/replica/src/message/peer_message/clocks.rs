@@ -1,7 +1,4 @@
 //! [`ClockMessage`]: queries for the members' clocks, and their responses.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes. An *incarnation* is one run
-//! of a node.
 
 use quorate_consensus_api::{Incarnation, LogTime, Time};
 

@@ -1,7 +1,4 @@
 //! The encoding of a [`PeerMessage`] as a frame. `transport-tcp/FORMAT.md` is the specification.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *verdict* says which store the sender
-//! has recorded for the receiver.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Padded, Rest, Variants, ZeroIsNone, Zeros};

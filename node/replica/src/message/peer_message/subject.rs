@@ -3,9 +3,6 @@
 //! A store verdict begins with the ID of the store that it is for. The other messages of this kind
 //! have 16 ASCII characters in that place, and then the byte 2. Store IDs are random, and do not
 //! collide with these tags.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *verdict* says which store the sender
-//! has recorded for the receiver.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{MessageError, StoreId, Wire};

@@ -1,13 +1,11 @@
-//! [`StoreVerdict`]: a node's response to a store that sends as a member. A *store* is a node's
-//! disk, identified by a random ID. The *verdict* says which store the responding node has recorded
-//! for that member.
+//! [`StoreVerdict`]: a node's response to a store that sends as a member.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Zeros};
 use quorate_consensus_api::{Index, MessageError, StoreId, Wire, wire};
 use quorate_mutation::mutated;
 
-/// The sender's record of the receiver's store.
+/// A *verdict*: which store the sender has recorded for the receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StoreVerdict {
     /// The sender is also bootstrapping the cluster, and the receiver is among its initial members.

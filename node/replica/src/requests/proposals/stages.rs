@@ -1,6 +1,4 @@
 //! Follows the entries of this node through the [`Stage`]s. No decision depends on a stage.
-//!
-//! A *ticket* is a value of the driver that is returned with the result of a command.
 
 use std::collections::VecDeque;
 
