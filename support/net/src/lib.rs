@@ -24,9 +24,7 @@
 //! # Ok(()) }
 //! ```
 
-mod accept_loop;
-#[cfg(feature = "tls")]
-mod audit;
+mod auth;
 #[cfg(all(test, feature = "tls"))]
 #[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
 #[path = "../../../tests/support/authority.rs"]
@@ -35,39 +33,20 @@ mod budget;
 mod byte_stream;
 #[cfg(test)]
 mod captured_log;
-mod connection_tasks;
-mod dialer;
-mod incoming;
+mod dial;
 #[doc(hidden)]
 pub mod internal;
 mod log_throttle;
-mod password_list;
-#[cfg(feature = "tls")]
-pub mod pem;
-mod port_listener;
-mod port_task;
-mod refusal_log;
-mod reload_failures;
-mod resolver;
-pub mod saved;
-mod secret;
-mod secret_file;
-pub mod secret_list;
+mod port;
 mod socket;
 #[cfg(feature = "tls")]
 pub mod tls;
-#[cfg(feature = "tls")]
-mod tls_failure;
-#[cfg(feature = "tls")]
-mod x509;
 
+pub use auth::{Key, PROOF_BYTES, Secret, Side, saved, secret_list};
 pub use byte_stream::ByteStream;
-pub use dialer::{Dialer, SharedDialer, TcpDialer};
-pub use incoming::{Incoming, IncomingSender};
+pub use dial::{Dialer, Resolver, SharedDialer, SystemResolver, TcpDialer};
 pub use log_throttle::LogThrottle;
+pub use port::{Incoming, IncomingSender, RefusalLog};
 #[doc(inline)]
 pub use quorate_text::printable;
-pub use refusal_log::RefusalLog;
-pub use resolver::{Resolver, SystemResolver};
-pub use secret::{Key, PROOF_BYTES, Secret, Side};
 pub use socket::{Reader, Socket, Writer};

@@ -13,8 +13,7 @@ use quorate_etcd::{
     AccountChange, Caller, Command, Hidden, PortServices, Server, ServerConfig, State, Tls,
     TlsConfig,
 };
-use quorate_net::pem;
-use quorate_net::tls::{Certificate, authorities, caller};
+use quorate_net::tls::{Certificate, authorities, caller, pem};
 use quorate_tests::authority::Authority;
 use quorate_tests::wait::eventually;
 use rcgen::DnType;

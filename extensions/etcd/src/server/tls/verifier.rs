@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate::transport::TransportError;
-use quorate_net::tls::{CertificateAudit, Source, authorities, callers, common_name};
-use quorate_net::{RefusalLog, pem};
+use quorate_net::RefusalLog;
+use quorate_net::tls::{CertificateAudit, Source, authorities, callers, common_name, pem};
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };

@@ -3,9 +3,9 @@
 use tokio::task::yield_now;
 
 use crate::byte_stream::ByteStream;
-use crate::connection_tasks::{Admission, ConnectionTasks};
-use crate::incoming::Incoming;
-use crate::port_listener::PortListener;
+use crate::port::connection_tasks::{Admission, ConnectionTasks};
+use crate::port::incoming::Incoming;
+use crate::port::listener::PortListener;
 
 /// The way in which a port bounds its connections, each of which uses a file descriptor.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,8 @@ use std::{fs, io};
 
 use encoding_rs::UTF_8;
 
-use crate::{printable, saved, secret_list};
+use crate::auth::{saved, secret_list};
+use crate::printable;
 
 /// The content of a file with the syntax of [`secret_list`].
 pub(crate) struct SecretFile {

@@ -9,8 +9,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use quorate_lock::lock;
 use sha2::Sha256;
 
-use crate::secret_file::{SecretFile, printable_path};
-use crate::{saved, secret_list};
+use crate::auth::secret_file::{SecretFile, printable_path};
+use crate::auth::{saved, secret_list};
 
 const EMPTY: &str = "it is empty; write the password into it";
 const NOT_TEXT: &str = "it is not text; save it as UTF-8";
@@ -253,8 +253,8 @@ mod tests {
 
     use super::PasswordFormat::{Bytes, Line};
     use super::*;
+    use crate::auth::saved::tests::encodings;
     use crate::captured_log::CapturedLog;
-    use crate::saved::tests::encodings;
 
     fn describe(file: &NamedTempFile, format: PasswordFormat) -> PasswordFile {
         PasswordFile {

@@ -5,8 +5,8 @@ use std::fmt::Display;
 use tracing::{debug, warn};
 
 use crate::byte_stream::ByteStream;
-use crate::incoming::Incoming;
 use crate::log_throttle::LogThrottle;
+use crate::port::incoming::Incoming;
 
 /// Maximum number of different errors of a listener that are logged in an hour.
 const LOGGED_ERRORS_MAX: usize = 8;

@@ -16,10 +16,7 @@ use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier}
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
 
-pub use crate::audit::{CertificateAudit, CertificateUsage};
-use crate::pem;
-pub use crate::tls_failure::{peer_lacks_tls, remedy_for_alert, remedy_for_certificate};
-pub use crate::x509::common_name;
+use crate::tls::pem;
 
 /// The source of a certificate or a key in PEM or DER format.
 #[derive(Clone)]

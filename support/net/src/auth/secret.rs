@@ -9,7 +9,7 @@ use quorate_consensus_api::TransportError;
 use quorate_lock::lock;
 use sha2::{Digest, Sha256};
 
-use crate::secret_file::{SecretFile, Secrets, printable_path};
+use crate::auth::secret_file::{SecretFile, Secrets, printable_path};
 
 /// Minimum length of a secret. A shorter secret could be brute-forced from a recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;
@@ -315,7 +315,7 @@ impl fmt::Debug for Key {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::saved::tests::encodings;
+    use crate::auth::saved::tests::encodings;
 
     fn secret(byte: u8) -> Key {
         Key::new(&[byte; 32]).unwrap()

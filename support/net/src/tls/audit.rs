@@ -10,8 +10,8 @@ use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error};
 
 use crate::printable;
-use crate::tls::{self, Certificate, Source};
-use crate::{pem, x509};
+use crate::tls::config::{self, Certificate, Source};
+use crate::tls::{pem, x509};
 
 /// The validity periods of the certificates in a TLS configuration, and the first fault for which a
 /// peer would reject them.
@@ -149,17 +149,17 @@ fn verify(
 ) -> Result<(), Error> {
     let general = |error: TransportError| Error::General(error.0);
     let roots =
-        tls::authorities(authorities, "give the authority that signs it").map_err(general)?;
+        config::authorities(authorities, "give the authority that signs it").map_err(general)?;
     let (leaf, intermediates) = certificate
         .chain()
         .split_first()
         .ok_or(Error::NoCertificatesPresented)?;
     let parsed = ParsedCertificate::try_from(leaf)?;
     let now = UnixTime::now();
-    let algorithms = tls::provider().signature_verification_algorithms.all;
+    let algorithms = config::provider().signature_verification_algorithms.all;
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms)?;
     if usage == CertificateUsage::ServerAndClient {
-        tls::callers(roots, false)
+        config::callers(roots, false)
             .map_err(general)?
             .verify_client_cert(leaf, intermediates, now)?;
     }

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::byte_stream::ByteStream;
-use crate::resolver::{Resolver, SystemResolver};
+use crate::dial::resolver::{Resolver, SystemResolver};
 
 /// Opens connections to members. Only the dialer interprets an address, which can be any text, such
 /// as a URL or a path.

@@ -57,7 +57,7 @@ impl RefusalLog {
     pub fn record_tls(&self, from: Option<SocketAddr>, error: &io::Error) {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         #[cfg(feature = "tls")]
-        if let Some((cause, reason)) = crate::tls_failure::explain(error) {
+        if let Some((cause, reason)) = crate::tls::explain(error) {
             return self.record(from, cause, &reason);
         }
         if matches!(

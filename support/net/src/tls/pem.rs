@@ -6,7 +6,7 @@ use tokio_rustls::rustls::pki_types::pem::{Error, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::ParsedCertificate;
 
-use crate::tls::provider;
+use crate::tls::config::provider;
 
 /// The remedy when a certificate is expected.
 const GIVE_CERTIFICATE: &str = "give the whole file that begins with -----BEGIN CERTIFICATE-----, in UTF-8 and with its line breaks; `openssl pkcs12` and `openssl pkcs7` convert a bundle";
@@ -102,7 +102,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
-    use crate::saved::tests::encodings;
+    use crate::auth::saved::tests::encodings;
 
     /// Generates a certificate and its key, each in PEM and in DER format.
     fn generate() -> [(String, Vec<u8>); 2] {

@@ -1,0 +1,12 @@
+//! Shared secrets and passwords, and the files from which they are read and reloaded.
+
+mod password_list;
+mod reload_failures;
+pub mod saved;
+mod secret;
+mod secret_file;
+pub mod secret_list;
+
+pub use password_list::{PasswordFile, PasswordFormat, PasswordList};
+pub use reload_failures::ReloadFailures;
+pub use secret::{Key, PROOF_BYTES, Secret, Side};
