@@ -12,10 +12,6 @@ use crate::refusal::Refusal;
 #[cfg(feature = "tls")]
 use crate::tls::{self, Tls};
 
-/// The first byte of a connection without TLS.
-#[cfg(feature = "tls")]
-const PLAIN: u8 = crate::frame::MAGIC[0];
-
 /// No security, a shared secret, TLS, or both.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Security {
@@ -85,23 +81,14 @@ impl Security {
         Ok(Some(Socket::Plain(stream)))
     }
 
-    /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext
-    /// connection is returned unchanged, so that the protocol handshake can refuse the peer with a
-    /// reason, or admit the peer if TLS is optional.
+    /// Runs the TLS handshake on an accepted connection, if TLS is configured.
     pub(crate) async fn accept(
         &self,
         stream: ByteStream,
     ) -> Result<Socket<ByteStream>, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let mut stream = stream;
-            if stream.peek().await?.ok_or(CloseReason::Closed)? != PLAIN {
-                let accepted = tls.accept(stream).await;
-                return Ok(Socket::Tls(
-                    accepted.map_err(|error| CloseReason::Tls { error })?,
-                ));
-            }
-            return Ok(Socket::Plain(stream));
+            return tls.accept(stream).await;
         }
         Ok(Socket::Plain(stream))
     }

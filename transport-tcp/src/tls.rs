@@ -2,21 +2,25 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_consensus_api::{ClusterName, NodeId, TransportError};
 use quorate_lock::lock;
-use quorate_net::ByteStream;
-use quorate_net::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
+use quorate_net::tls::{
+    self, AcceptError, AcceptPolicy, CertificateAudit, CertificateUsage, Reloadable, Source,
+    Sources,
+};
+use quorate_net::{ByteStream, Socket};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{self, ClientConfig, ServerConfig};
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{TlsConnector, TlsStream};
 
 use crate::caller::Caller;
 use crate::close_reason::CloseReason;
+use crate::frame::MAGIC;
 use crate::refusal::Refusal;
 
 /// The ALPN protocol name, so that a certificate of this service is useless with another service.
@@ -45,37 +49,33 @@ const APPLICATION: &[u8] = b"quorate";
 /// Clones share the certificates: keep a clone to [`reload`](Self::reload) them.
 #[derive(Clone, Debug)]
 pub struct Tls {
-    shared: Arc<Mutex<Shared>>,
+    configs: Reloadable<Files>,
+    /// The files to reload, or `None` if the certificates came from memory.
+    files: Option<Arc<Files>>,
+    /// The name that the certificate must contain, once a node has attached the transport.
+    name: Arc<Mutex<Option<ServerName<'static>>>>,
     /// Whether certificates name hosts instead of nodes.
     names_hosts: bool,
     /// Whether members without TLS may connect.
     is_optional: bool,
 }
 
-/// The state that all clones of a `Tls` share.
-#[derive(Debug)]
-struct Shared {
-    /// The files to reload, or `None` if the certificates came from memory.
-    files: Option<Sources>,
-    configs: TlsConfigs,
-    /// The name that the certificate must contain, once a node has attached the transport.
-    name: Option<ServerName<'static>>,
-}
-
+/// The sources from which the certificates are loaded.
 #[derive(Clone, Debug)]
-struct Sources {
+struct Files {
     certificate: Source,
     key: Source,
     authority: Source,
+    /// The name that `certificate` must contain.
+    name: Option<ServerName<'static>>,
 }
 
 /// The TLS configurations of both sides of a connection, from one set of certificates.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct TlsConfigs {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     certificate: CertificateDer<'static>,
-    audit: CertificateAudit,
 }
 
 impl Tls {
@@ -90,9 +90,8 @@ impl Tls {
         key: impl AsRef<Path>,
         authority: impl AsRef<Path>,
     ) -> Result<Self, TransportError> {
-        let files = Sources::new(certificate.as_ref(), key.as_ref(), authority.as_ref());
-        let configs = files.load()?;
-        Ok(Self::new(Some(files), configs))
+        let files = Files::new(certificate.as_ref(), key.as_ref(), authority.as_ref());
+        Self::new(files.clone(), Some(Arc::new(files)))
     }
 
     /// Loads the certificates like [`from_files`](Self::from_files), from memory.
@@ -104,22 +103,17 @@ impl Tls {
         key: &[u8],
         authority: &[u8],
     ) -> Result<Self, TransportError> {
-        Ok(Self::new(
-            None,
-            Sources::new(certificate, key, authority).load()?,
-        ))
+        Self::new(Files::new(certificate, key, authority), None)
     }
 
-    fn new(files: Option<Sources>, configs: TlsConfigs) -> Self {
-        Self {
-            shared: Arc::new(Mutex::new(Shared {
-                files,
-                configs,
-                name: None,
-            })),
+    fn new(sources: Files, files: Option<Arc<Files>>) -> Result<Self, TransportError> {
+        Ok(Self {
+            configs: Reloadable::new(sources)?,
+            files,
+            name: Arc::default(),
             names_hosts: false,
             is_optional: false,
-        }
+        })
     }
 
     /// Switches to certificates that name hosts instead of nodes, as with web servers. A node
@@ -164,11 +158,10 @@ impl Tls {
     /// one of the CAs for server and client authentication; or if the certificates came from
     /// memory. Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
-        let files = self.shared().files.clone();
-        let files = files.ok_or_else(|| {
+        let files = self.files.as_ref().ok_or_else(|| {
             TransportError("the certificates came from memory; replace them from there".to_owned())
         })?;
-        self.install(files.load()?)
+        self.install(files)
     }
 
     /// Replaces the certificates from memory. New connections use the new certificates; existing
@@ -183,18 +176,17 @@ impl Tls {
         key: &[u8],
         authority: &[u8],
     ) -> Result<(), TransportError> {
-        self.install(Sources::new(certificate, key, authority).load()?)
+        self.install(&Files::new(certificate, key, authority))
     }
 
     /// Replaces the configurations, unless the new certificate is unusable or names another node.
-    fn install(&self, configs: TlsConfigs) -> Result<(), TransportError> {
-        let mut shared = self.shared();
-        if let Some(name) = &shared.name {
-            configs.check_name(name)?;
-        }
-        configs.audit.check()?;
-        shared.configs = configs;
-        Ok(())
+    fn install(&self, next: &Files) -> Result<(), TransportError> {
+        // Keep the lock, so that `attach` cannot check a certificate that is being replaced.
+        let name = lock(&self.name);
+        self.configs.reload(|files| {
+            files.clone_from(next);
+            files.name.clone_from(&name);
+        })
     }
 
     /// Returns the DNS name that a node's certificate must contain.
@@ -204,20 +196,20 @@ impl Tls {
 
     /// Checks that the certificate names this node, and records the name for later reloads.
     pub(crate) fn attach(&self, cluster: &ClusterName, me: NodeId) -> Result<(), TransportError> {
-        let mut shared = self.shared();
         if !self.names_hosts {
             let name = server_name(cluster, me).map_err(TransportError)?;
-            shared.configs.check_name(&name)?;
-            shared.name = Some(name);
+            let mut required = lock(&self.name);
+            self.configs.loaded(|configs| configs.check_name(&name))?;
+            *required = Some(name);
         }
-        shared.configs.audit.warn();
+        self.configs.audit().warn();
         Ok(())
     }
 
     /// Adds the certificates to a health check, and the next step if TLS is optional. This node has
     /// no TLS connection to `peers_without_tls`.
     pub(crate) fn check_health(&self, findings: &mut Findings, peers_without_tls: &[NodeId]) {
-        self.shared().configs.audit.report(findings);
+        self.configs.audit().report(findings);
         if self.is_optional {
             findings
                 .conditions
@@ -241,7 +233,7 @@ impl Tls {
             server_name(cluster, peer)
         };
         let name = name.map_err(|problem| Refusal::Encryption { problem })?;
-        let client = Arc::clone(&self.shared().configs.client);
+        let client = self.configs.loaded(|configs| configs.client.clone());
         match TlsConnector::from(client).connect(name, stream).await {
             Ok(stream) => {
                 let stream = Box::new(stream.into());
@@ -264,18 +256,23 @@ impl Tls {
 
     /// Runs the TLS handshake on an accepted connection. The peer must present a certificate of the
     /// cluster. [`check_peer`] checks the name once the hello has identified the node.
+    ///
+    /// A plaintext connection is returned unchanged, so that the protocol handshake can refuse the
+    /// peer with a reason, or admit the peer if TLS is optional.
     pub(crate) async fn accept(
         &self,
         stream: ByteStream,
-    ) -> Result<Box<TlsStream<ByteStream>>, io::Error> {
-        let server = Arc::clone(&self.shared().configs.server);
-        Ok(Box::new(
-            TlsAcceptor::from(server).accept(stream).await?.into(),
-        ))
-    }
-
-    fn shared(&self) -> MutexGuard<'_, Shared> {
-        lock(&self.shared)
+    ) -> Result<Socket<ByteStream>, CloseReason> {
+        let policy = AcceptPolicy {
+            is_plaintext: Some(|first| first.is_none_or(|byte| byte == MAGIC[0])),
+            drains: false,
+        };
+        let config = || self.configs.loaded(|configs| configs.server.clone());
+        let accepted = policy.accept(stream, config).await;
+        accepted.map_err(|error| match error {
+            AcceptError::Read(error) => error.into(),
+            AcceptError::Handshake(_, error) => CloseReason::Tls { error },
+        })
     }
 }
 
@@ -393,42 +390,39 @@ fn host_name(host: Option<String>, peer: NodeId) -> Result<ServerName<'static>, 
     })
 }
 
-impl Sources {
+impl Files {
     fn new<S: Into<Source>>(certificate: S, key: S, authority: S) -> Self {
         Self {
             certificate: certificate.into(),
             key: key.into(),
             authority: authority.into(),
+            name: None,
         }
     }
+}
 
-    fn load(&self) -> Result<TlsConfigs, TransportError> {
-        let certificate = self.certificate.read()?;
-        let key = self.key.read()?;
-        let authority = self.authority.read()?;
-        let own_certificate = Certificate::parse(&certificate, &key, "the node's")?;
-        let authorities = tls::authorities(
-            &authority,
-            "give the authority that signs the members' certificates",
-        )?;
-        let server =
-            own_certificate.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
-        let client = tls::caller(authorities, Some(&own_certificate), APPLICATION)?;
-        let mut audit = CertificateAudit::default();
-        audit.add_certificate(&own_certificate, &self.certificate);
-        audit.add_authorities(&authority, &self.authority);
+impl Sources for Files {
+    type Loaded = TlsConfigs;
+
+    fn load(&self, audit: &mut CertificateAudit) -> Result<TlsConfigs, TransportError> {
+        let certificate = audit.read_certificate(&self.certificate, &self.key, "the node's")?;
+        let remedy = "give the authority that signs the members' certificates";
+        let authorities = audit.read_authorities(&self.authority, remedy)?;
         audit.require_issuer(
-            &own_certificate,
+            &certificate,
             CertificateUsage::ServerAndClient,
-            &authority,
-            &self.authority,
+            &authorities,
         );
-        Ok(TlsConfigs {
-            server,
-            client,
-            certificate: own_certificate.leaf(),
-            audit,
-        })
+        let callers = tls::callers(Arc::clone(&authorities.roots), false)?;
+        let configs = TlsConfigs {
+            server: certificate.server(callers, APPLICATION)?,
+            client: tls::caller(authorities.roots, Some(&certificate), APPLICATION)?,
+            certificate: certificate.leaf(),
+        };
+        if let Some(name) = &self.name {
+            configs.check_name(name)?;
+        }
+        Ok(configs)
     }
 }
 

@@ -57,6 +57,16 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
     }
 }
 
+impl From<Socket<Self>> for ByteStream {
+    fn from(socket: Socket<Self>) -> Self {
+        match socket {
+            Socket::Plain(stream) => stream,
+            #[cfg(feature = "tls")]
+            Socket::Tls(stream) => Self::new(*stream),
+        }
+    }
+}
+
 fn boxed(
     (reader, writer): (
         impl AsyncRead + Send + Unpin + 'static,

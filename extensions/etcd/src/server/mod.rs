@@ -34,8 +34,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
 use quorate_consensus_api::OptionError;
-use quorate_net::ByteStream;
 use quorate_net::internal::{AcceptLoop, ConnectionLimit};
+use quorate_net::{ByteStream, Socket};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -265,14 +265,12 @@ async fn handle_connection(
     let Some(tls) = tls else {
         return serve(stream, server, protocols, false, None).await;
     };
-    let Ok(Some(accepted)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await else {
+    let Ok(Some(socket)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await else {
         return;
     };
-    let (stream, is_encrypted, user) = match accepted {
-        tls::Accepted::Plain(stream) => (stream, false, None),
-        tls::Accepted::Encrypted { stream, user } => (stream, true, user.map(Arc::from)),
-    };
-    serve(stream, server, protocols, is_encrypted, user).await;
+    let is_encrypted = matches!(socket, Socket::Tls(_));
+    let user = tls.user(&socket).map(Arc::from);
+    serve(socket.into(), server, protocols, is_encrypted, user).await;
 }
 
 /// Serves a connection until the client disconnects or the node stops. `user` is the user named in

@@ -5,17 +5,15 @@ mod peer;
 mod verifier;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use quorate::transport::TransportError;
 use quorate_consensus_api::health::Findings;
-use quorate_lock::lock;
 use quorate_net::internal::ReloadFailures;
 use quorate_net::tls::{
-    Certificate, CertificateAudit, CertificateUsage, Source, common_name, read,
+    AcceptPolicy, Certificate, CertificateAudit, CertificateUsage, Reloadable, Sources, common_name,
 };
-use quorate_net::{ByteStream, RefusalLog};
-use tokio_rustls::TlsAcceptor;
+use quorate_net::{ByteStream, RefusalLog, Socket};
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::ParsedCertificate;
 
@@ -42,32 +40,25 @@ pub struct Tls {
 
 #[derive(Debug)]
 struct Shared {
-    config: TlsConfig,
-    /// The result of the last successful read of the files.
-    loaded: Mutex<Loaded>,
+    files: Reloadable<Files>,
     reload_failures: ReloadFailures,
     refusals: RefusalLog,
+}
+
+/// The sources from which the certificates are loaded.
+#[derive(Clone, Debug)]
+struct Files {
+    config: TlsConfig,
+    /// Whether the audit fails unless the clients' authority has signed the member's certificate.
+    requires_issuer: bool,
 }
 
 /// The content of the certificate files.
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
-    /// The checks of the certificates' validity, for warnings and health checks.
-    audit: CertificateAudit,
     /// Whether the clients' authority has signed the member's certificate too.
     is_signed_by_authority: bool,
-}
-
-/// A connection that a port with TLS has accepted.
-pub(crate) enum Accepted {
-    /// The client uses no TLS, which an [optional](Tls::optional) TLS allows.
-    Plain(ByteStream),
-    Encrypted {
-        stream: ByteStream,
-        /// The user in the client certificate, if [`Tls::name_users`] is on.
-        user: Option<String>,
-    },
 }
 
 impl Tls {
@@ -92,13 +83,15 @@ impl Tls {
     /// # Errors
     /// If a file cannot be read or has invalid content, or if `config` allows no version of TLS.
     pub fn new(config: TlsConfig) -> Result<Self, TransportError> {
-        let loaded = Loaded::read(&config, false)?;
-        loaded.audit.warn();
-        let shared = Shared {
+        let files = Reloadable::new(Files {
             config,
-            loaded: Mutex::new(loaded),
+            requires_issuer: false,
+        })?;
+        files.audit().warn();
+        let shared = Shared {
+            files,
             reload_failures: ReloadFailures::default(),
-            refusals: RefusalLog::new("the client port"),
+            refusals: RefusalLog::new("the client port").explaining(verifier::explain),
         };
         Ok(Self {
             shared: Arc::new(shared),
@@ -126,100 +119,84 @@ impl Tls {
     }
 
     /// Reloads the files, and runs the TLS handshake. Logs a failed handshake and returns `None`.
-    pub(crate) async fn accept(&self, mut stream: ByteStream) -> Option<Accepted> {
-        if self.is_optional && stream.peek().await.ok()?? != HANDSHAKE {
-            return Some(Accepted::Plain(stream));
-        }
-        self.reload();
-        let from = stream.remote_addr();
-        let config = Arc::clone(&lock(&self.shared.loaded).config);
-        let accepted = TlsAcceptor::from(config).accept(stream).await;
-        let stream = accepted
-            .inspect_err(|error| verifier::record(&self.shared.refusals, from, error))
-            .ok()?;
-        let (_, session) = stream.get_ref();
-        let user = match session.peer_certificates() {
-            Some([certificate, ..]) if self.names_users => common_name(certificate),
-            _ => None,
+    pub(crate) async fn accept(&self, stream: ByteStream) -> Option<Socket<ByteStream>> {
+        let config = || {
+            self.reload();
+            self.shared.files.loaded(|loaded| loaded.config.clone())
         };
-        Some(Accepted::Encrypted {
-            stream: ByteStream::new(stream),
-            user,
-        })
+        let accepted = policy(self.is_optional).accept(stream, config).await;
+        accepted
+            .map_err(|error| self.shared.refusals.record_accept(error))
+            .ok()
+    }
+
+    /// Returns the user in the client certificate, if [`name_users`](Self::name_users) is on.
+    pub(crate) fn user(&self, socket: &Socket<ByteStream>) -> Option<String> {
+        match socket {
+            Socket::Tls(stream) if self.names_users => {
+                common_name(stream.get_ref().1.peer_certificates()?.first()?)
+            }
+            _ => None,
+        }
     }
 
     /// Reads the files again. Files that are being replaced may not match briefly. The previous
     /// configuration then stays in use.
     pub(crate) fn reload(&self) {
-        let Shared {
-            config,
-            loaded,
-            reload_failures,
-            ..
-        } = &*self.shared;
+        let files = &self.shared.files;
         // If the authority has signed the certificate in use, then clients probably trust only that
         // authority.
-        let requires_issuer = lock(loaded).is_signed_by_authority;
-        let next = Loaded::read(config, requires_issuer)
-            .and_then(|next| next.audit.check().map(|()| next));
-        reload_failures.record(
-            "the certificates for clients",
-            next.map(|next| *lock(loaded) = next),
-        );
+        let requires_issuer = files.loaded(|loaded| loaded.is_signed_by_authority);
+        let reloaded = files.reload(|files| files.requires_issuer = requires_issuer);
+        let subject = "the certificates for clients";
+        self.shared.reload_failures.record(subject, reloaded);
     }
 
     /// Adds the certificates in use, and a failed reload, to a health check.
     pub(crate) fn check_health(&self, findings: &mut Findings) {
-        lock(&self.shared.loaded).audit.report(findings);
+        self.shared.files.audit().report(findings);
         self.shared.reload_failures.check_health(findings);
     }
 }
 
-impl Loaded {
-    /// Reads the files. With `requires_issuer`, the audit fails unless the clients' authority has
-    /// signed the member's certificate.
-    fn read(config: &TlsConfig, requires_issuer: bool) -> Result<Self, TransportError> {
-        let mut audit = CertificateAudit::default();
-        let certificate = read_certificate(&config.certificate, &config.key, &mut audit)?;
-        let content = config.authority.as_deref().map(read).transpose()?;
-        let verifier = Verifier::new(config, content.as_deref())?;
+impl Sources for Files {
+    type Loaded = Loaded;
+
+    fn load(&self, audit: &mut CertificateAudit) -> Result<Loaded, TransportError> {
+        let config = &self.config;
+        let certificate = read_certificate(&config.certificate, &config.key, audit)?;
+        let authorities = verifier::read_authorities(config.authority.as_deref(), audit)?;
+        let verifier = Verifier::new(config, authorities.as_ref())?;
         let mut is_signed_by_authority = false;
-        if let Some((file, content)) = config.authority.as_deref().zip(content.as_deref()) {
-            let authority = Source::from(file);
-            audit.add_authorities(content, &authority);
+        if let Some(authorities) = &authorities {
             let mut with_issuer = audit.clone();
             if !verifier.is_authority(&certificate.leaf()) {
-                with_issuer.require_issuer(
-                    &certificate,
-                    CertificateUsage::Server,
-                    content,
-                    &authority,
-                );
+                with_issuer.require_issuer(&certificate, CertificateUsage::Server, authorities);
             }
             is_signed_by_authority = with_issuer.check().is_ok();
-            if requires_issuer {
-                audit = with_issuer;
+            if self.requires_issuer {
+                *audit = with_issuer;
             }
         }
-        // The library's configuration differs only in the versions and the protocols.
-        let tls13 = certificate.server(verifier.clone(), PROTOCOLS[0])?;
-        let mut server = ServerConfig::builder_with_provider(config.provider())
+        let builder = ServerConfig::builder_with_provider(config.provider())
             .with_protocol_versions(&config.versions())
             .map_err(|error| {
                 TransportError(format!(
                     "no version of TLS is usable: {error}; allow TLS 1.3"
                 ))
-            })?
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(Arc::clone(&tls13.cert_resolver));
-        server.session_storage = Arc::clone(&tls13.session_storage);
-        server.send_tls13_tickets = tls13.send_tls13_tickets;
-        server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        Ok(Self {
-            config: Arc::new(server),
-            audit,
+            })?;
+        Ok(Loaded {
+            config: certificate.server_from(builder, verifier, &PROTOCOLS)?,
             is_signed_by_authority,
         })
+    }
+}
+
+/// Returns the policy of a port. With `is_optional`, a connection without TLS skips the handshake.
+fn policy(is_optional: bool) -> AcceptPolicy {
+    AcceptPolicy {
+        is_plaintext: is_optional.then_some(|first| first != Some(HANDSHAKE)),
+        drains: false,
     }
 }
 
@@ -229,7 +206,7 @@ fn read_certificate(
     key: &Path,
     audit: &mut CertificateAudit,
 ) -> Result<Certificate, TransportError> {
-    let certificate = Certificate::parse(&read(file)?, &read(key)?, "the member's")?;
+    let certificate = audit.read_certificate(&file.into(), &key.into(), "the member's")?;
     if ParsedCertificate::try_from(&certificate.leaf())
         .is_err_and(|error| verifier::is_version_1(&error))
     {
@@ -239,7 +216,6 @@ fn read_certificate(
             verifier::VERSION_1
         )));
     }
-    audit.add_certificate(&certificate, &Source::from(file));
     Ok(certificate)
 }
 

@@ -9,14 +9,13 @@ use std::sync::Arc;
 
 use quorate_consensus_api::{Address, TransportError};
 use quorate_net::Socket;
-use quorate_net::tls::{self, Certificate, CertificateAudit, Source};
+use quorate_net::tls::{self, CertificateAudit, Reloadable, Source, Sources};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 
-use crate::protocol::reloadable::{Reloadable, Sources};
 use crate::protocol::wire::PROTOCOL;
 
 /// Client-side TLS settings. The member's certificate must be signed by the given CA and name the
@@ -161,7 +160,7 @@ impl ClientTls {
     ) -> Result<Socket<S>, String> {
         let name = self.name.clone().or_else(|| host?.try_into().ok());
         let name = name.ok_or("no certificate can hold the name of its host; set a server name")?;
-        let config = self.files.loaded(|(config, _)| Arc::clone(config));
+        let config = self.files.loaded(Arc::clone);
         match TlsConnector::from(config).connect(name, stream).await {
             Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),
             Err(error) => Err(refusal_in(&error).unwrap_or_else(|| {
@@ -174,29 +173,18 @@ impl ClientTls {
 }
 
 impl Sources for Files {
-    type Loaded = (Arc<ClientConfig>, CertificateAudit);
+    type Loaded = Arc<ClientConfig>;
 
-    fn load(&self) -> Result<Self::Loaded, TransportError> {
-        let authority = self.authority.read()?;
-        let authorities = tls::authorities(
-            &authority,
-            "give the authority that signs the members' certificates",
-        )?;
-        let mut audit = CertificateAudit::default();
-        let mut identity = None;
-        audit.add_authorities(&authority, &self.authority);
-        if let Some((certificate, key)) = &self.client_certificate {
-            let parsed = Certificate::parse(&certificate.read()?, &key.read()?, "the client's")?;
-            audit.add_certificate(identity.insert(parsed), certificate);
-        }
-        Ok((
-            tls::caller(authorities, identity.as_ref(), PROTOCOL)?,
-            audit,
-        ))
-    }
-
-    fn check((_, audit): &Self::Loaded) -> Result<(), TransportError> {
-        audit.check()
+    fn load(&self, audit: &mut CertificateAudit) -> Result<Self::Loaded, TransportError> {
+        let remedy = "give the authority that signs the members' certificates";
+        let authorities = audit.read_authorities(&self.authority, remedy)?;
+        let identity = match &self.client_certificate {
+            Some((certificate, key)) => {
+                Some(audit.read_certificate(certificate, key, "the client's")?)
+            }
+            None => None,
+        };
+        tls::caller(authorities.roots, identity.as_ref(), PROTOCOL)
     }
 }
 

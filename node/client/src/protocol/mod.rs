@@ -11,8 +11,6 @@ pub(crate) mod keepalive;
 pub(crate) mod message;
 pub(crate) mod no_group;
 pub(crate) mod permission;
-#[cfg(feature = "tls")]
-pub(crate) mod reloadable;
 mod stall;
 pub(crate) mod status;
 pub(crate) mod stream;

@@ -10,8 +10,6 @@ use quorate_net::{ByteStream, Key, RefusalLog, Secret, Socket};
 
 use crate::protocol::permission::Permission;
 #[cfg(feature = "tls")]
-use crate::protocol::wire::MAGIC;
-#[cfg(feature = "tls")]
 use crate::server::tls::ListenerTls;
 
 /// The access policy of a [`ClientListener`](crate::ClientListener): which clients are admitted,
@@ -184,15 +182,8 @@ impl ClientAccess {
     pub(crate) async fn secure(&self, stream: ByteStream) -> io::Result<Socket<ByteStream>> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let mut stream = stream;
-            if stream.peek().await? == Some(MAGIC[0]) {
-                return Ok(Socket::Plain(stream));
-            }
-            let from = stream.remote_addr();
-            let accepted = tls.handshake(stream).await;
-            return accepted
-                .map(Socket::Tls)
-                .inspect_err(|error| self.refusals.record_tls(from, error));
+            let accepted = tls.secure(stream).await;
+            return accepted.map_err(|error| self.refusals.record_accept(error));
         }
         Ok(Socket::Plain(stream))
     }
@@ -278,21 +269,14 @@ impl HttpAccess {
     /// caller can refuse the client with a reason.
     pub async fn secure(
         &self,
-        mut stream: ByteStream,
+        stream: ByteStream,
     ) -> io::Result<(Socket<ByteStream>, Option<Permission>)> {
-        let from = stream.remote_addr();
         let socket = match &self.0.tls {
-            // An HTTP request begins with its method.
-            Some(tls)
-                if !stream
-                    .peek()
-                    .await?
-                    .is_some_and(|byte| byte.is_ascii_alphabetic()) =>
-            {
-                let accepted = tls.handshake_http(stream).await;
-                Socket::Tls(accepted.inspect_err(|error| self.0.refusals.record_tls(from, error))?)
+            Some(tls) => {
+                let accepted = tls.secure_http(stream).await;
+                accepted.map_err(|error| self.0.refusals.record_accept(error))?
             }
-            _ => Socket::Plain(stream),
+            None => Socket::Plain(stream),
         };
         let permission = self.0.without_secret(&socket).unwrap_or(None);
         Ok((socket, permission))

@@ -6,18 +6,29 @@ use std::sync::Arc;
 
 use quorate_consensus_api::TransportError;
 use quorate_consensus_api::health::Findings;
-use quorate_net::tls::{self, Certificate, CertificateAudit, CertificateUsage, Source};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink};
+use quorate_net::tls::{
+    self, AcceptError, AcceptPolicy, CertificateAudit, CertificateUsage, Reloadable, Source,
+    Sources,
+};
+use quorate_net::{ByteStream, Socket};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
-use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use crate::protocol::permission::Permission;
-use crate::protocol::reloadable::{Reloadable, Sources};
-use crate::protocol::wire::PROTOCOL;
+use crate::protocol::wire::{MAGIC, PROTOCOL};
+
+/// The ALPN protocol name of HTTP/1.1.
+const HTTP: &[u8] = b"http/1.1";
+/// The policy of a port that refuses plaintext with a TLS alert.
+const TLS_ONLY: AcceptPolicy = AcceptPolicy {
+    is_plaintext: None,
+    drains: true,
+};
 
 /// TLS 1.3 settings of a [`ClientListener`](crate::ClientListener). The certificate must name the
 /// host that clients dial. Clients without TLS are refused.
@@ -62,13 +73,12 @@ struct Files {
 }
 
 /// The TLS configurations and client verifiers that were built from `Files`.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
     /// Configuration for HTTPS, which requests no client certificate.
     http: Arc<ServerConfig>,
     admitted: Vec<(Permission, Arc<dyn ClientCertVerifier>)>,
-    audit: CertificateAudit,
 }
 
 impl ListenerTls {
@@ -99,7 +109,7 @@ impl ListenerTls {
             issuer: None,
             admitted: Vec::new(),
         })?;
-        files.loaded(|loaded| loaded.audit.warn());
+        files.audit().warn();
         Ok(Self { files })
     }
 
@@ -149,10 +159,10 @@ impl ListenerTls {
 
     /// Adds a file, and warns if that causes the first fault.
     fn derive(self, add: impl FnOnce(&mut Files)) -> Result<Self, TransportError> {
-        let had_no_fault = self.files.loaded(|loaded| loaded.audit.check().is_ok());
+        let had_no_fault = self.files.audit().check().is_ok();
         let files = self.files.derive(add)?;
         if had_no_fault {
-            files.loaded(|loaded| loaded.audit.warn());
+            files.audit().warn();
         }
         Ok(Self { files })
     }
@@ -161,7 +171,7 @@ impl ListenerTls {
     /// [`ClientListener`](crate::ClientListener) does that itself. For a custom listener, call this
     /// from [`Node::add_health_check`](quorate_node::Node::add_health_check).
     pub fn check_health(&self, findings: &mut Findings) {
-        self.files.loaded(|loaded| loaded.audit.report(findings));
+        self.files.audit().report(findings);
     }
 
     /// Reloads the files. New connections use the new certificates; existing connections are not
@@ -201,7 +211,7 @@ impl ListenerTls {
         impl AsyncRead + AsyncWrite + Send + Unpin + use<>,
         Option<Permission>,
     )> {
-        let stream = self.handshake(stream).await?;
+        let stream = TLS_ONLY.handshake(stream, self.config()).await?;
         let permission = self.permission(&stream);
         Ok((stream, permission))
     }
@@ -215,25 +225,43 @@ impl ListenerTls {
         self,
         stream: TcpStream,
     ) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>> {
-        accept_tls(self.files.loaded(|loaded| loaded.http.clone()), stream).await
+        let config = self.files.loaded(|loaded| loaded.http.clone());
+        TLS_ONLY.handshake(stream, config).await
     }
 
-    pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    /// Runs the TLS handshake of the client port. Returns the connection unchanged if it begins
+    /// with the client protocol.
+    pub(crate) async fn secure(
         &self,
-        stream: S,
-    ) -> io::Result<Box<TlsStream<S>>> {
-        accept_tls(self.files.loaded(|loaded| loaded.config.clone()), stream).await
+        stream: ByteStream,
+    ) -> Result<Socket<ByteStream>, AcceptError> {
+        let policy = AcceptPolicy {
+            is_plaintext: Some(|first| first == Some(MAGIC[0])),
+            ..TLS_ONLY
+        };
+        policy.accept(stream, || self.config()).await
     }
 
     /// Runs the TLS handshake for HTTP/1.1, and requests a client certificate as the client port
-    /// does.
-    pub(crate) async fn handshake_http<S: AsyncRead + AsyncWrite + Unpin>(
+    /// does. Returns the connection unchanged if it may begin with an HTTP method.
+    pub(crate) async fn secure_http(
         &self,
-        stream: S,
-    ) -> io::Result<Box<TlsStream<S>>> {
-        let mut config = self.files.loaded(|loaded| (*loaded.config).clone());
-        config.alpn_protocols = vec![HTTP.to_vec()];
-        accept_tls(Arc::new(config), stream).await
+        stream: ByteStream,
+    ) -> Result<Socket<ByteStream>, AcceptError> {
+        let policy = AcceptPolicy {
+            is_plaintext: Some(|first| first.is_some_and(|byte| byte.is_ascii_alphabetic())),
+            ..TLS_ONLY
+        };
+        let config = || {
+            let mut config = self.config();
+            Arc::make_mut(&mut config).alpn_protocols = vec![HTTP.to_vec()];
+            config
+        };
+        policy.accept(stream, config).await
+    }
+
+    fn config(&self) -> Arc<ServerConfig> {
+        self.files.loaded(|loaded| loaded.config.clone())
     }
 
     /// Returns the highest permission that the client's certificate grants.
@@ -255,56 +283,21 @@ impl ListenerTls {
     }
 }
 
-/// The ALPN protocol name of HTTP/1.1.
-const HTTP: &[u8] = b"http/1.1";
-
-/// Maximum number of bytes drained from a client after a failed TLS handshake.
-const UNREAD_BYTES_MAX: u64 = 64 << 10;
-
-async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
-    config: Arc<ServerConfig>,
-    stream: S,
-) -> io::Result<Box<TlsStream<S>>> {
-    match TlsAcceptor::from(config)
-        .accept(stream)
-        .into_fallible()
-        .await
-    {
-        Ok(stream) => Ok(Box::new(stream.into())),
-        Err((error, mut stream)) => {
-            // Closing with unread bytes would send a TCP reset, which may overtake the TLS alert
-            // with the reason.
-            let _ = stream.shutdown().await;
-            let _ = copy(&mut stream.take(UNREAD_BYTES_MAX), &mut sink()).await;
-            Err(error)
-        }
-    }
-}
-
 impl Sources for Files {
     type Loaded = Loaded;
 
-    fn load(&self) -> Result<Loaded, TransportError> {
-        let certificate =
-            Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the node's")?;
-        let mut audit = CertificateAudit::default();
-        audit.add_certificate(&certificate, &self.certificate);
+    fn load(&self, audit: &mut CertificateAudit) -> Result<Loaded, TransportError> {
+        let certificate = audit.read_certificate(&self.certificate, &self.key, "the node's")?;
         if let Some(issuer) = &self.issuer {
-            let content = issuer.read()?;
-            tls::authorities(
-                &content,
-                "give the authority that signs the certificate for clients",
-            )?;
-            audit.add_authorities(&content, issuer);
-            audit.require_issuer(&certificate, CertificateUsage::Server, &content, issuer);
+            let remedy = "give the authority that signs the certificate for clients";
+            let issuers = audit.read_authorities(issuer, remedy)?;
+            audit.require_issuer(&certificate, CertificateUsage::Server, &issuers);
         }
         let mut admitted = Vec::new();
         let mut all = RootCertStore::empty();
         for (permission, authority) in &self.admitted {
             let remedy = "give the authority that signs the clients' certificates";
-            let content = authority.read()?;
-            let authorities = tls::authorities(&content, remedy)?;
-            audit.add_authorities(&content, authority);
+            let authorities = audit.read_authorities(authority, remedy)?.roots;
             all.roots.extend(authorities.roots.iter().cloned());
             admitted.push((*permission, tls::callers(authorities, false)?));
         }
@@ -318,11 +311,6 @@ impl Sources for Files {
             config: certificate.server(callers, PROTOCOL)?,
             http: certificate.server(no_client_auth, HTTP)?,
             admitted,
-            audit,
         })
-    }
-
-    fn check(loaded: &Loaded) -> Result<(), TransportError> {
-        loaded.audit.check()
     }
 }

@@ -9,15 +9,21 @@ use tracing::{debug, warn};
 
 use crate::log_throttle::LogThrottle;
 use crate::printable;
+#[cfg(feature = "tls")]
+use crate::tls::AcceptError;
 
 /// Maximum number of pairs of source address and cause that are logged in an hour.
 const SUBJECTS_MAX: usize = 256;
+
+/// A function that returns the cause and the reason of a failed TLS handshake, if it knows them.
+type Explain = fn(&io::Error) -> Option<(&'static str, String)>;
 
 /// The log of a port's refused handshakes. Each pair of source IP address and cause is a subject of
 /// a [`LogThrottle`].
 #[derive(Debug)]
 pub struct RefusalLog {
     port: &'static str,
+    explain: Explain,
     throttle: Mutex<LogThrottle<(Option<IpAddr>, &'static str)>>,
 }
 
@@ -26,8 +32,15 @@ impl RefusalLog {
     pub fn new(port: &'static str) -> Self {
         Self {
             port,
+            explain: |_| None,
             throttle: Mutex::new(LogThrottle::new(SUBJECTS_MAX)),
         }
+    }
+
+    /// Adds the port's own explanations of failed TLS handshakes, which take precedence.
+    #[must_use]
+    pub fn explaining(self, explain: Explain) -> Self {
+        Self { explain, ..self }
     }
 
     /// Logs a refusal. `cause` is the category for the rate limit. `reason` states the fault and
@@ -52,12 +65,26 @@ impl RefusalLog {
         }
     }
 
+    /// Logs `error` if it is a failed handshake, and returns its I/O error.
+    #[cfg(feature = "tls")]
+    pub fn record_accept(&self, error: AcceptError) -> io::Error {
+        match error {
+            AcceptError::Read(error) => error,
+            AcceptError::Handshake(from, error) => {
+                self.record_tls(from, &error);
+                error
+            }
+        }
+    }
+
     /// Logs a failed TLS handshake on an accepted connection. A client that merely disconnects, as
     /// a TCP probe does, is not a refusal.
     pub fn record_tls(&self, from: Option<SocketAddr>, error: &io::Error) {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        let explained = (self.explain)(error);
         #[cfg(feature = "tls")]
-        if let Some((cause, reason)) = crate::tls::explain(error) {
+        let explained = explained.or_else(|| crate::tls::explain(error));
+        if let Some((cause, reason)) = explained {
             return self.record(from, cause, &reason);
         }
         if matches!(

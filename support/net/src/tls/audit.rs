@@ -1,5 +1,6 @@
 //! [`CertificateAudit`]: the validity of the certificates in a TLS configuration.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_consensus_api::health::{CertificateValidity, Condition, Findings, ProblemKind};
@@ -7,11 +8,11 @@ use quorate_consensus_api::{LogTime, TransportError};
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{CertificateError, Error};
+use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 
 use crate::printable;
-use crate::tls::config::{self, Certificate, Source};
-use crate::tls::{pem, x509};
+use crate::tls::config::{self, Authorities, Certificate, Source};
+use crate::tls::x509;
 
 /// The validity periods of the certificates in a TLS configuration, and the first fault for which a
 /// peer would reject them.
@@ -37,6 +38,29 @@ pub enum CertificateUsage {
 }
 
 impl CertificateAudit {
+    /// Reads a certificate and its key like [`Certificate::parse`], and adds the certificate.
+    pub fn read_certificate(
+        &mut self,
+        certificate: &Source,
+        key: &Source,
+        whose: &'static str,
+    ) -> Result<Certificate, TransportError> {
+        let parsed = Certificate::parse(&certificate.read()?, &key.read()?, whose)?;
+        self.add_certificate(&parsed, certificate);
+        Ok(parsed)
+    }
+
+    /// Reads CA certificates like [`Authorities::read`], and adds them.
+    pub fn read_authorities(
+        &mut self,
+        source: &Source,
+        remedy: &str,
+    ) -> Result<Authorities, TransportError> {
+        let authorities = Authorities::read(source, remedy)?;
+        self.add_authorities(&authorities.certificates, source);
+        Ok(authorities)
+    }
+
     /// Adds a certificate and its intermediates, which were read from `source`. Each must be valid
     /// now.
     pub fn add_certificate(&mut self, certificate: &Certificate, source: &Source) {
@@ -56,10 +80,8 @@ impl CertificateAudit {
         }
     }
 
-    /// Adds the certificates of authorities in `content`, which was read from `source`. At least
-    /// one certificate must be valid now.
-    pub fn add_authorities(&mut self, content: &[u8], source: &Source) {
-        let certificates = pem::certificates(content, "").unwrap_or_default();
+    /// Adds CA certificates, which were read from `source`. At least one must be valid now.
+    pub fn add_authorities(&mut self, certificates: &[CertificateDer<'_>], source: &Source) {
         let added = certificates
             .iter()
             .filter_map(|der| validity(der, &named("the authority", der), source));
@@ -74,19 +96,17 @@ impl CertificateAudit {
         self.authorities.extend(added);
     }
 
-    /// Requires that an authority in `content`, which was read from `source`, has signed
-    /// `certificate` for `usage`.
+    /// Requires that one of `authorities` has signed `certificate` for `usage`.
     pub fn require_issuer(
         &mut self,
         certificate: &Certificate,
         usage: CertificateUsage,
-        content: &[u8],
-        source: &Source,
+        authorities: &Authorities,
     ) {
-        let Err(error) = verify(certificate, usage, content) else {
+        let Err(error) = verify(certificate, usage, &authorities.roots) else {
             return;
         };
-        let location = location(source);
+        let location = location(&authorities.source);
         self.fault.get_or_insert(match error {
             Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
                 "no authority {location} has signed the certificate; add its authority there first, or use another certificate"
@@ -141,15 +161,12 @@ impl CertificateAudit {
     }
 }
 
-/// Verifies that one of `authorities` has signed `certificate` for `usage`.
+/// Verifies that one of `roots` has signed `certificate` for `usage`.
 fn verify(
     certificate: &Certificate,
     usage: CertificateUsage,
-    authorities: &[u8],
+    roots: &Arc<RootCertStore>,
 ) -> Result<(), Error> {
-    let general = |error: TransportError| Error::General(error.0);
-    let roots =
-        config::authorities(authorities, "give the authority that signs it").map_err(general)?;
     let (leaf, intermediates) = certificate
         .chain()
         .split_first()
@@ -157,10 +174,10 @@ fn verify(
     let parsed = ParsedCertificate::try_from(leaf)?;
     let now = UnixTime::now();
     let algorithms = config::provider().signature_verification_algorithms.all;
-    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms)?;
+    verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms)?;
     if usage == CertificateUsage::ServerAndClient {
-        config::callers(roots, false)
-            .map_err(general)?
+        config::callers(Arc::clone(roots), false)
+            .map_err(|error| Error::General(error.0))?
             .verify_client_cert(leaf, intermediates, now)?;
     }
     Ok(())
@@ -240,12 +257,13 @@ mod tests {
         let mut audit = CertificateAudit::default();
         let source = Source::File("a.pem".into());
         audit.add_certificate(&certificate, &source);
-        audit.add_authorities(trusted, &source);
+        let mut authorities = Authorities::read(&trusted.into(), "").unwrap();
+        audit.add_authorities(&authorities.certificates, &source);
+        authorities.source = source;
         audit.require_issuer(
             &certificate,
             CertificateUsage::ServerAndClient,
-            trusted,
-            &source,
+            &authorities,
         );
         audit
     }

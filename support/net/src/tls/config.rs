@@ -1,4 +1,4 @@
-//! Builds the TLS 1.3 configurations for all ports of a node and for its clients.
+//! Reads certificates, and builds the configurations of rustls for both sides of a connection.
 
 use std::borrow::Cow;
 use std::fmt::{self, Display};
@@ -14,7 +14,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{ClientConfig, Error, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{
+    ClientConfig, ConfigBuilder, Error, RootCertStore, ServerConfig, WantsVerifier,
+};
 
 use crate::tls::pem;
 
@@ -29,28 +31,15 @@ pub enum Source {
 
 impl Source {
     /// Returns the bytes, reading the file if this source is a file.
-    ///
-    /// # Errors
-    /// If the file cannot be read.
-    pub fn read(&self) -> Result<Cow<'_, [u8]>, TransportError> {
+    pub(super) fn read(&self) -> Result<Cow<'_, [u8]>, TransportError> {
         match self {
             Self::Memory(bytes) => Ok(Cow::Borrowed(bytes)),
-            Self::File(path) => read(path).map(Cow::Owned),
+            Self::File(path) => fs::read(path).map(Cow::Owned).map_err(|error| {
+                let what = format!("cannot read {}", path.display());
+                error_with_remedy(&what, &error, "correct its path or its rights")
+            }),
         }
     }
-}
-
-/// Reads a file with a certificate or a key.
-///
-/// # Errors
-/// If the file cannot be read.
-pub fn read(path: &Path) -> Result<Vec<u8>, TransportError> {
-    fs::read(path).map_err(|error| {
-        let path = path.display();
-        TransportError(format!(
-            "cannot read {path}: {error}; correct its path or its rights"
-        ))
-    })
 }
 
 impl From<&Path> for Source {
@@ -118,8 +107,8 @@ impl Certificate {
         )
     }
 
-    /// Builds a server configuration with this certificate, the client verifier `callers`, and the
-    /// ALPN name `protocol`.
+    /// Builds a TLS 1.3 server configuration with this certificate, the client verifier `callers`,
+    /// and the ALPN name `protocol`.
     ///
     /// # Errors
     /// If the key does not match the certificate.
@@ -128,14 +117,25 @@ impl Certificate {
         callers: Arc<dyn ClientCertVerifier>,
         protocol: &[u8],
     ) -> Result<Arc<ServerConfig>, TransportError> {
-        let key_mismatch = |error| self.key_mismatch(&error);
-        let mut config = ServerConfig::builder_with_provider(provider())
+        let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
-            .map_err(key_mismatch)?
+            .map_err(|error| self.key_mismatch(&error))?;
+        self.server_from(builder, callers, &[protocol])
+    }
+
+    /// Builds a configuration like [`server`](Self::server), with the versions and the cipher
+    /// suites of `builder`.
+    pub fn server_from(
+        &self,
+        builder: ConfigBuilder<ServerConfig, WantsVerifier>,
+        callers: Arc<dyn ClientCertVerifier>,
+        protocols: &[&[u8]],
+    ) -> Result<Arc<ServerConfig>, TransportError> {
+        let mut config = builder
             .with_client_cert_verifier(callers)
             .with_single_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(key_mismatch)?;
-        config.alpn_protocols = vec![protocol.to_vec()];
+            .map_err(|error| self.key_mismatch(&error))?;
+        config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         // Session resumption is off, so that every new connection presents certificates and a
         // reload takes effect.
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -144,22 +144,43 @@ impl Certificate {
     }
 }
 
-/// Parses CA certificates into a trust store. `remedy` is appended to the error for an unusable
-/// certificate.
-///
-/// # Errors
-/// If the input holds no certificate or an invalid certificate.
+/// The CA certificates of a source.
+#[derive(Debug)]
+pub struct Authorities {
+    /// The certificates as a trust store.
+    pub roots: Arc<RootCertStore>,
+    /// The certificates, in the order of the source.
+    pub certificates: Vec<CertificateDer<'static>>,
+    pub(super) source: Source,
+}
+
+impl Authorities {
+    /// Reads `source`. `remedy` is appended to the error for an unusable certificate.
+    ///
+    /// # Errors
+    /// If the source cannot be read, or holds no certificate or an invalid certificate.
+    pub fn read(source: &Source, remedy: &str) -> Result<Self, TransportError> {
+        let certificates = pem::certificates(&source.read()?, "the authority's certificate")?;
+        let mut roots = RootCertStore::empty();
+        for root in &certificates {
+            roots.add(root.clone()).map_err(|error| {
+                error_with_remedy("the authority's certificate is invalid", &error, remedy)
+            })?;
+        }
+        Ok(Self {
+            roots: Arc::new(roots),
+            certificates,
+            source: source.clone(),
+        })
+    }
+}
+
+/// Parses CA certificates in memory into a trust store, like [`Authorities::read`].
 pub fn authorities(
     certificates: &[u8],
     remedy: &str,
 ) -> Result<Arc<RootCertStore>, TransportError> {
-    let mut roots = RootCertStore::empty();
-    for root in pem::certificates(certificates, "the authority's certificate")? {
-        roots.add(root).map_err(|error| {
-            error_with_remedy("the authority's certificate is invalid", &error, remedy)
-        })?;
-    }
-    Ok(Arc::new(roots))
+    Ok(Authorities::read(&certificates.into(), remedy)?.roots)
 }
 
 /// Builds a verifier that accepts client certificates signed by `authorities`. With `is_optional`,

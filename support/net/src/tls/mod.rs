@@ -1,13 +1,17 @@
 //! TLS for all ports of a node, and for its clients.
 
+mod accept;
 mod audit;
 mod config;
 mod failure;
 pub mod pem;
+mod reloadable;
 mod x509;
 
+pub use accept::{AcceptError, AcceptPolicy};
 pub use audit::{CertificateAudit, CertificateUsage};
-pub use config::{Certificate, Source, authorities, caller, callers, read};
+pub use config::{Authorities, Certificate, Source, authorities, caller, callers};
 pub(crate) use failure::explain;
 pub use failure::{peer_lacks_tls, remedy_for_alert, remedy_for_certificate};
+pub use reloadable::{Reloadable, Sources};
 pub use x509::common_name;

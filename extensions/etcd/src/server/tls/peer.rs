@@ -1,20 +1,19 @@
 //! [`PeerTls`]: TLS between members, with the policies of etcd that the transport's own TLS lacks.
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate::transport::TransportError;
 use quorate_consensus_api::health::Findings;
-use quorate_lock::lock;
-use quorate_net::tls::{CertificateAudit, CertificateUsage, Source, caller};
+use quorate_net::tls::{CertificateAudit, CertificateUsage, Reloadable, Sources, caller};
 use quorate_net::{ByteStream, RefusalLog};
+use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::verifier::{self, Verifier};
-use super::{HANDSHAKE, TlsConfig, read_certificate};
+use super::{TlsConfig, policy, read_certificate};
 
 /// The ALPN protocol of the transport's own TLS, so that members with either implementation
 /// connect.
@@ -53,17 +52,19 @@ pub struct PeerTls(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     config: PeerTlsConfig,
-    loaded: Mutex<Loaded>,
+    files: Reloadable<Files>,
     refusals: RefusalLog,
 }
+
+/// The sources from which the certificates are loaded.
+#[derive(Clone, Debug)]
+struct Files(PeerTlsConfig);
 
 /// The content of the certificate files.
 #[derive(Debug)]
 struct Loaded {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// The checks of the certificates' validity, for warnings and health checks.
-    audit: CertificateAudit,
     /// Whether the member's certificate is itself one of the trusted authorities.
     is_own_authority: bool,
 }
@@ -74,11 +75,11 @@ impl PeerTls {
     /// # Errors
     /// If a file cannot be read or has invalid content.
     pub fn new(config: PeerTlsConfig) -> Result<Self, TransportError> {
-        let loaded = Mutex::new(Loaded::read(&config)?);
+        let files = Reloadable::new(Files(config.clone()))?;
         Ok(Self(Arc::new(Shared {
             config,
-            loaded,
-            refusals: RefusalLog::new("the peer port"),
+            files,
+            refusals: RefusalLog::new("the peer port").explaining(verifier::explain),
         })))
     }
 
@@ -97,7 +98,7 @@ impl PeerTls {
             && port.allowed_hosts.is_empty()
             && client_identity.is_none()
             && *dialled_authority == port.authority
-            && !lock(&self.0.loaded).is_own_authority;
+            && !self.0.files.loaded(|loaded| loaded.is_own_authority);
         if !is_implemented {
             return Ok(None);
         }
@@ -115,20 +116,17 @@ impl PeerTls {
     /// # Errors
     /// If a file is invalid, or a certificate is not usable. Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
-        let next = Loaded::read(&self.0.config)?;
-        next.audit.check()?;
-        *lock(&self.0.loaded) = next;
-        Ok(())
+        self.0.files.reload(|_| ())
     }
 
     /// Logs a warning if other members will reject the certificates in use.
     pub fn warn_if_unusable(&self) {
-        lock(&self.0.loaded).audit.warn();
+        self.0.files.audit().warn();
     }
 
     /// Adds the certificates in use to a health check.
     pub fn check_health(&self, findings: &mut Findings) {
-        lock(&self.0.loaded).audit.report(findings);
+        self.0.files.audit().report(findings);
     }
 
     /// Runs the handshake on an accepted connection. With `is_optional`, a connection without TLS
@@ -136,20 +134,12 @@ impl PeerTls {
     ///
     /// # Errors
     /// If the handshake fails. The cause is logged.
-    pub async fn accept(
-        &self,
-        mut stream: ByteStream,
-        is_optional: bool,
-    ) -> io::Result<ByteStream> {
-        if is_optional && stream.peek().await? != Some(HANDSHAKE) {
-            return Ok(stream);
+    pub async fn accept(&self, stream: ByteStream, is_optional: bool) -> io::Result<ByteStream> {
+        let config = || self.0.files.loaded(|loaded| loaded.server.clone());
+        match policy(is_optional).accept(stream, config).await {
+            Ok(socket) => Ok(socket.into()),
+            Err(error) => Err(self.0.refusals.record_accept(error)),
         }
-        let from = stream.remote_addr();
-        let config = Arc::clone(&lock(&self.0.loaded).server);
-        let accepted = TlsAcceptor::from(config).accept(stream).await;
-        accepted
-            .map(ByteStream::new)
-            .inspect_err(|error| verifier::record(&self.0.refusals, from, error))
     }
 
     /// Runs the handshake on a connection to the member at `host`.
@@ -158,7 +148,7 @@ impl PeerTls {
     /// If the handshake fails.
     pub async fn connect(&self, stream: ByteStream, host: &str) -> io::Result<ByteStream> {
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let config = Arc::clone(&lock(&self.0.loaded).client);
+        let config = self.0.files.loaded(|loaded| loaded.client.clone());
         let connected = TlsConnector::from(config).connect(host, stream).await;
         connected.map(ByteStream::new).map_err(|error| {
             let reason =
@@ -168,45 +158,43 @@ impl PeerTls {
     }
 }
 
-impl Loaded {
-    fn read(config: &PeerTlsConfig) -> Result<Self, TransportError> {
+impl Sources for Files {
+    type Loaded = Loaded;
+
+    fn load(&self, audit: &mut CertificateAudit) -> Result<Loaded, TransportError> {
         let PeerTlsConfig {
             port,
             client_identity,
             dialled_authority,
-        } = config;
-        let read = |file: Option<&Path>| file.map(quorate_net::tls::read).transpose();
-        let mut audit = CertificateAudit::default();
-        let certificate = read_certificate(&port.certificate, &port.key, &mut audit)?;
-        let client_certificate = client_identity
-            .as_ref()
-            .map(|(file, key)| read_certificate(file, key, &mut audit));
-        let client_certificate = client_certificate.transpose()?;
-        let content = read(port.authority.as_deref())?;
-        let callers = Verifier::new(port, content.as_deref())?;
+        } = &self.0;
+        let certificate = read_certificate(&port.certificate, &port.key, audit)?;
+        let (client_certificate, usage) = match client_identity {
+            Some((file, key)) => (
+                Some(read_certificate(file, key, audit)?),
+                CertificateUsage::Server,
+            ),
+            None => (None, CertificateUsage::ServerAndClient),
+        };
+        let authorities = verifier::read_authorities(port.authority.as_deref(), audit)?;
+        let callers = Verifier::new(port, authorities.as_ref())?;
         let is_own_authority = callers.is_authority(&certificate.leaf());
-        if let Some((file, content)) = port.authority.as_deref().zip(content.as_deref()) {
-            let source = Source::from(file);
-            audit.add_authorities(content, &source);
-            let usage = if client_identity.is_some() {
-                CertificateUsage::Server
-            } else {
-                CertificateUsage::ServerAndClient
-            };
-            if !is_own_authority {
-                audit.require_issuer(&certificate, usage, content, &source);
-            }
+        if let Some(authorities) = &authorities
+            && !is_own_authority
+        {
+            audit.require_issuer(&certificate, usage, authorities);
         }
         let identity = client_certificate.as_ref().unwrap_or(&certificate);
         let mut client = caller(Arc::new(RootCertStore::empty()), Some(identity), PROTOCOL)?;
-        let dialled = Verifier::new(port, read(dialled_authority.as_deref())?.as_deref())?;
+        // The audit covers only the authorities of the port.
+        let unaudited = &mut CertificateAudit::default();
+        let dialled = verifier::read_authorities(dialled_authority.as_deref(), unaudited)?;
+        let dialled = Verifier::new(port, dialled.as_ref())?;
         Arc::make_mut(&mut client)
             .dangerous()
             .set_certificate_verifier(dialled);
-        Ok(Self {
+        Ok(Loaded {
             server: certificate.server(callers, PROTOCOL)?,
             client,
-            audit,
             is_own_authority,
         })
     }

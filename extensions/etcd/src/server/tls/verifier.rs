@@ -1,12 +1,11 @@
 //! [`Verifier`]: checks the certificate of the other side of a connection, as etcd does.
 
 use std::io;
-use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
 use quorate::transport::TransportError;
-use quorate_net::RefusalLog;
-use quorate_net::tls::{CertificateAudit, Source, authorities, callers, common_name, pem};
+use quorate_net::tls::{Authorities, CertificateAudit, Source, callers, common_name};
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -48,24 +47,20 @@ struct Trust {
 }
 
 impl Verifier {
-    /// Creates a verifier for the allowed names of `config`, and the authorities in `content`.
-    /// Without `content`, nothing is verified.
+    /// Creates a verifier for the allowed names of `config`. Without `authorities`, nothing is
+    /// verified.
     pub(super) fn new(
         config: &TlsConfig,
-        content: Option<&[u8]>,
+        authorities: Option<&Authorities>,
     ) -> Result<Arc<Self>, TransportError> {
-        let trust = content.map(|content| {
-            let roots = authorities(
-                content,
-                "give the authority that signs the other side's certificates",
-            )?;
-            let certificates = pem::certificates(content, "the authority's certificate")?;
-            Ok::<_, TransportError>(Trust {
-                certificates,
-                clients: callers(Arc::clone(&roots), false)?,
-                roots,
-            })
-        });
+        let trust = match authorities {
+            Some(authorities) => Some(Trust {
+                certificates: authorities.certificates.clone(),
+                roots: Arc::clone(&authorities.roots),
+                clients: callers(Arc::clone(&authorities.roots), false)?,
+            }),
+            None => None,
+        };
         let common_names = config.allowed_common_names.clone();
         let hosts = config.allowed_hosts.clone();
         if trust.is_none() && !(common_names.is_empty() && hosts.is_empty()) {
@@ -76,7 +71,7 @@ impl Verifier {
         }
         let algorithms = config.provider().signature_verification_algorithms;
         Ok(Arc::new(Self {
-            trust: trust.transpose()?,
+            trust,
             common_names,
             hosts,
             algorithms,
@@ -94,7 +89,10 @@ impl Verifier {
             return false;
         }
         let mut audit = CertificateAudit::default();
-        audit.add_authorities(certificate, &Source::from(&**certificate));
+        audit.add_authorities(
+            std::slice::from_ref(certificate),
+            &Source::from(&**certificate),
+        );
         audit.check().is_ok()
     }
 
@@ -113,6 +111,16 @@ impl Verifier {
             Err(CertificateError::ApplicationVerificationFailure.into())
         }
     }
+}
+
+/// Reads the authorities in `file`, if there is a file, and adds them to `audit`.
+pub(super) fn read_authorities(
+    file: Option<&Path>,
+    audit: &mut CertificateAudit,
+) -> Result<Option<Authorities>, TransportError> {
+    let remedy = "give the authority that signs the other side's certificates";
+    file.map(|file| audit.read_authorities(&file.into(), remedy))
+        .transpose()
 }
 
 /// Implements the methods that check the signature of the handshake. Both traits have them.
@@ -235,16 +243,10 @@ pub(super) fn explain(error: &io::Error) -> Option<(&'static str, String)> {
     })
 }
 
-/// Logs a failed handshake on an accepted connection.
-pub(super) fn record(refusals: &RefusalLog, from: Option<SocketAddr>, error: &io::Error) {
-    match explain(error) {
-        Some((cause, reason)) => refusals.record(from, cause, &reason),
-        None => refusals.record_tls(from, error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use quorate_net::tls::pem;
+
     use super::*;
 
     /// The output of `openssl x509 -req` of OpenSSL 3.0, without extensions.
@@ -260,6 +262,7 @@ wfyRLDAKBggqhkjOPQQDAgNHADBEAiAhd5yrmRXPhWsUP4/5sQIQyAatVgTKlsOH
     #[test]
     fn version_1_certificate_is_refused_with_remedy() {
         let authority = ::quorate_tests::authority::Authority::default().pem();
+        let authority = Authorities::read(&authority[..].into(), "").unwrap();
         let verifier = Verifier::new(&TlsConfig::new("", ""), Some(&authority)).unwrap();
         let certificate = &pem::certificates(CERTIFICATE, "").unwrap()[0];
         let error = verifier

@@ -6,22 +6,38 @@ use std::sync::{Arc, Mutex, Weak};
 use quorate_consensus_api::TransportError;
 use quorate_lock::lock;
 
-/// The inputs of a configuration, such as certificate files.
-pub(crate) trait Sources: Clone {
-    type Loaded: Clone + Debug;
+use crate::tls::audit::CertificateAudit;
 
-    /// Reads the inputs and builds the configuration.
-    fn load(&self) -> Result<Self::Loaded, TransportError>;
+/// The inputs of a TLS configuration, such as certificate files.
+pub trait Sources: Clone {
+    /// The configuration that is built from the inputs.
+    type Loaded: Debug;
 
-    /// Checks that `loaded` may replace a working configuration.
-    fn check(loaded: &Self::Loaded) -> Result<(), TransportError>;
+    /// Reads the inputs and builds the configuration. Adds the certificates in use to `audit`.
+    ///
+    /// # Errors
+    /// If an input cannot be read or has the wrong content.
+    fn load(&self, audit: &mut CertificateAudit) -> Result<Self::Loaded, TransportError>;
 }
 
-/// A configuration, and the sources that it was loaded from.
+/// A configuration, with its sources and their audit.
 #[derive(Debug)]
 struct Entry<S: Sources> {
     sources: S,
     loaded: S::Loaded,
+    audit: CertificateAudit,
+}
+
+impl<S: Sources> Entry<S> {
+    fn load(sources: S) -> Result<Self, TransportError> {
+        let mut audit = CertificateAudit::default();
+        let loaded = sources.load(&mut audit)?;
+        Ok(Self {
+            sources,
+            loaded,
+            audit,
+        })
+    }
 }
 
 type SharedEntry<S> = Mutex<Entry<S>>;
@@ -30,15 +46,15 @@ type SharedEntry<S> = Mutex<Entry<S>>;
 /// family is reloaded together. An addition affects only the configuration that it was made to: a
 /// CA that grants admin rights on one listener must not grant them on another.
 #[derive(Clone, Debug)]
-pub(crate) struct Reloadable<S: Sources> {
+pub struct Reloadable<S: Sources> {
     current: Arc<SharedEntry<S>>,
     family: Arc<Mutex<Vec<Weak<SharedEntry<S>>>>>,
 }
 
 impl<S: Sources> Reloadable<S> {
-    pub(crate) fn new(sources: S) -> Result<Self, TransportError> {
-        let loaded = sources.load()?;
-        let current = Arc::new(Mutex::new(Entry { sources, loaded }));
+    /// Loads `sources`. A fault in the [audit](Self::audit) is not an error.
+    pub fn new(sources: S) -> Result<Self, TransportError> {
+        let current = Arc::new(Mutex::new(Entry::load(sources)?));
         Ok(Self {
             family: Arc::new(Mutex::new(vec![Arc::downgrade(&current)])),
             current,
@@ -46,16 +62,15 @@ impl<S: Sources> Reloadable<S> {
     }
 
     /// Derives a new configuration in the same family, with `add` applied to its sources.
-    pub(crate) fn derive(self, add: impl FnOnce(&mut S)) -> Result<Self, TransportError> {
+    pub fn derive(self, add: impl FnOnce(&mut S)) -> Result<Self, TransportError> {
         let mut sources = lock(&self.current).sources.clone();
         add(&mut sources);
-        let loaded = sources.load()?;
+        let current = Arc::new(Mutex::new(Entry::load(sources)?));
         let Self {
             current: before,
             family,
         } = self;
         drop(before); // leaves the family, unless a clone exists
-        let current = Arc::new(Mutex::new(Entry { sources, loaded }));
         {
             let mut family = lock(&family);
             family.retain(|entry| entry.strong_count() > 0);
@@ -65,8 +80,8 @@ impl<S: Sources> Reloadable<S> {
     }
 
     /// Applies `change` to the sources of the whole family and reloads them. If any source is
-    /// invalid, nothing changes.
-    pub(crate) fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
+    /// invalid or fails its audit, nothing changes.
+    pub fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
         let family: Vec<_> = lock(&self.family)
             .iter()
             .filter_map(Weak::upgrade)
@@ -75,9 +90,9 @@ impl<S: Sources> Reloadable<S> {
         for entry in &family {
             let mut sources = lock(entry).sources.clone();
             change(&mut sources);
-            let loaded = sources.load()?;
-            S::check(&loaded)?;
-            renewed.push(Entry { sources, loaded });
+            let next = Entry::load(sources)?;
+            next.audit.check()?;
+            renewed.push(next);
         }
         for (entry, renewed) in family.iter().zip(renewed) {
             *lock(entry) = renewed;
@@ -86,8 +101,13 @@ impl<S: Sources> Reloadable<S> {
     }
 
     /// Calls `pick` with the loaded configuration.
-    pub(crate) fn loaded<T>(&self, pick: impl FnOnce(&S::Loaded) -> T) -> T {
+    pub fn loaded<T>(&self, pick: impl FnOnce(&S::Loaded) -> T) -> T {
         pick(&lock(&self.current).loaded)
+    }
+
+    /// Returns the audit of the certificates in use.
+    pub fn audit(&self) -> CertificateAudit {
+        lock(&self.current).audit.clone()
     }
 }
 
@@ -104,15 +124,11 @@ mod tests {
     impl Sources for Files {
         type Loaded = usize;
 
-        fn load(&self) -> Result<usize, TransportError> {
+        fn load(&self, _: &mut CertificateAudit) -> Result<usize, TransportError> {
             let are_there = self.0.iter().all(|file| file.load(Ordering::Relaxed));
             are_there
                 .then_some(self.0.len())
                 .ok_or_else(|| TransportError("a file is gone".to_owned()))
-        }
-
-        fn check(_: &usize) -> Result<(), TransportError> {
-            Ok(())
         }
     }
 
