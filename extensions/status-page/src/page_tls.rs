@@ -5,7 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use quorate_net::RefusalLog;
+use quorate_net::{ByteStream, RefusalLog};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
@@ -22,13 +22,7 @@ pub struct PageTls(Arc<Accept>);
 /// A function that starts the TLS handshake on a connection.
 type Accept = dyn Fn(TcpStream) -> Accepting + Send + Sync;
 /// A TLS handshake in progress.
-type Accepting = Pin<Box<dyn Future<Output = io::Result<Socket>> + Send>>;
-/// A connection, with or without TLS.
-pub(crate) type Socket = Box<dyn Stream>;
-
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+type Accepting = Pin<Box<dyn Future<Output = io::Result<ByteStream>> + Send>>;
 
 impl PageTls {
     /// Wraps `accept`, which performs the TLS handshake on a new connection, and fails if the
@@ -47,12 +41,14 @@ impl PageTls {
                 let accepted = accepting
                     .await
                     .inspect_err(|error| refusals.record_tls(from, error));
-                accepted.map(|stream| Box::new(stream) as Socket)
+                accepted.map(ByteStream::new)
             })
         }))
     }
 
-    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
+    pub(crate) async fn accept(&self, stream: ByteStream) -> io::Result<ByteStream> {
+        // The page listens only on TCP, and the function needs the socket itself.
+        let stream = stream.into_tcp().map_err(|_| io::ErrorKind::Unsupported)?;
         (self.0)(stream).await
     }
 }

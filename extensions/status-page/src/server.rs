@@ -1,19 +1,18 @@
 //! [`StatusPage`]: the HTTP server of a member's status page.
 
-use std::convert::Infallible;
+use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use quorate_consensus_api::StateMachine;
 use quorate_net::ByteStream;
+use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit, PortTask};
 use quorate_node::Node;
 use tokio::net::{TcpListener, ToSocketAddrs};
@@ -21,7 +20,6 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 
 use crate::config::StatusPageConfig;
-use crate::page_tls::Socket;
 use crate::respond::Responder;
 use crate::source::{PartitionsSource, StatusSource};
 
@@ -158,39 +156,33 @@ async fn accept(listener: TcpListener, responder: Arc<impl Handler>) {
     // No connection is ever admitted: each serves a single request, so the oldest is most likely
     // idle.
     let limit = ConnectionLimit::Pending(responder.config().connections_max);
-    let mut port = AcceptLoop::new("the status page", listener.into(), limit);
-    port.run(move |stream, _| serve(stream, responder.clone()))
-        .await;
+    let port = AcceptLoop::new("the status page", listener.into(), limit);
+    let serve = move |stream, _, closing| serve(stream, responder.clone(), closing);
+    serve_port(port, serve, pending(), Duration::ZERO).await;
 }
 
 /// Serves a request. A client that sends or reads too slowly is disconnected.
-async fn serve(stream: ByteStream, responder: Arc<impl Handler>) {
-    // The page listens only on TCP, and `PageTls` needs the socket itself.
-    let Ok(stream) = stream.into_tcp() else {
-        return;
+async fn serve(stream: ByteStream, responder: Arc<impl Handler>, closing: Closing) {
+    let config = responder.config();
+    let from = stream.remote_addr();
+    // `connection_max` limits the whole connection, so its steps need no timeouts.
+    let limits = HttpLimits {
+        buffer_bytes_max: config.request_bytes_max,
+        keeps_alive: false,
+        idle_timeout: None,
+        write_timeout: None,
     };
-    let connection_max = responder.config().connection_max;
-    let bytes_max = responder.config().request_bytes_max;
-    let from = stream.peer_addr().ok();
-    let tls = responder.config().tls.clone();
-    let service = service_fn(move |request| {
-        let responder = responder.clone();
-        async move { Ok::<_, Infallible>(responder.handle(&request, from).await) }
-    });
+    let responder = &*responder;
+    let respond = move |request| async move { responder.handle(&request, from).await };
     let connection = async {
-        let stream: Socket = match tls {
+        let stream = match &config.tls {
             Some(tls) => tls.accept(stream).await?,
-            None => Box::new(stream),
+            None => stream,
         };
-        let mut http = http1::Builder::new();
-        http.keep_alive(false)
-            .header_read_timeout(None)
-            .max_buf_size(bytes_max);
-        http.serve_connection(TokioIo::new(stream), service)
-            .await
-            .map_err(io::Error::other)
+        let served = serve_connection(stream, limits, closing, respond).await;
+        served.map_err(io::Error::other)
     };
-    if let Ok(Err(error)) = timeout(connection_max, connection).await {
+    if let Ok(Err(error)) = timeout(config.connection_max, connection).await {
         tracing::debug!("a client of the status page was not served: {error}");
     }
 }

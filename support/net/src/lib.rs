@@ -34,6 +34,8 @@ mod byte_stream;
 #[cfg(test)]
 mod captured_log;
 mod dial;
+#[cfg(feature = "http")]
+pub mod http;
 #[doc(hidden)]
 pub mod internal;
 mod log_throttle;

@@ -34,6 +34,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
 use quorate_consensus_api::OptionError;
+use quorate_net::http::{Closing, serve_port};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit};
 use quorate_net::{ByteStream, Socket};
 use socket2::{SockRef, TcpKeepalive};
@@ -218,15 +219,18 @@ impl Server {
                 .add_health_check(move |findings| tls.check_health(findings))
         });
         let limit = ConnectionLimit::Total(self.member.budgets().connections_max);
-        let mut port = AcceptLoop::new("the client port", incoming, limit);
-        let serve = |stream, _| handle_connection(stream, self.clone(), protocols, tls.clone());
-        tokio::select! {
-            () = stopped(self.member.availability()) => {}
-            () = port.run(serve) => {}
-            () = reload_periodically(tls.as_ref()) => {}
-        }
+        let port = AcceptLoop::new("the client port", incoming, limit);
+        let serve = |stream, _, closing| {
+            handle_connection(stream, self.clone(), protocols, tls.clone(), closing)
+        };
+        let stop = async {
+            tokio::select! {
+                () = stopped(self.member.availability()) => {}
+                () = reload_periodically(tls.as_ref()) => {}
+            }
+        };
         // Each connection ends by itself, once it has sent its pending responses.
-        port.drain().await;
+        serve_port(port, serve, stop, Duration::MAX).await;
     }
 }
 
@@ -257,20 +261,29 @@ async fn handle_connection(
     server: Server,
     protocols: Protocols,
     tls: Option<Tls>,
+    closing: Closing,
 ) {
     if let Some(tcp) = stream.as_tcp() {
         // HTTP/1 has no pings, so only TCP detects that the client of an idle stream has vanished.
         let _ = SockRef::from(tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE));
     }
     let Some(tls) = tls else {
-        return serve(stream, server, protocols, false, None).await;
+        return serve(stream, server, protocols, false, None, closing).await;
     };
     let Ok(Some(socket)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await else {
         return;
     };
     let is_encrypted = matches!(socket, Socket::Tls(_));
     let user = tls.user(&socket).map(Arc::from);
-    serve(socket.into(), server, protocols, is_encrypted, user).await;
+    serve(
+        socket.into(),
+        server,
+        protocols,
+        is_encrypted,
+        user,
+        closing,
+    )
+    .await;
 }
 
 /// Serves a connection until the client disconnects or the node stops. `user` is the user named in
@@ -281,7 +294,9 @@ async fn serve(
     protocols: Protocols,
     is_encrypted: bool,
     user: Option<Arc<str>>,
+    mut closing: Closing,
 ) {
+    // The same port serves HTTP/2, so the HTTP/1 server of `quorate_net` does not fit.
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -300,7 +315,6 @@ async fn serve(
     // This limit counts over the life of a connection, and late messages of cancelled calls count
     // too.
     http2.max_local_error_reset_streams(None);
-    let stopped = stopped(server.member.availability());
     let stream = server.member.grpc_metrics().count_traffic(stream);
     let limiter = ResponseLimiter::new(server.member.budgets());
     let service = service_fn(move |request| {
@@ -318,7 +332,7 @@ async fn serve(
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
     let ended = tokio::select! {
         ended = buffered.drive(connection.as_mut()) => ended,
-        () = stopped => {
+        () = closing.wait() => {
             connection.as_mut().graceful_shutdown();
             timeout(DRAIN_TIMEOUT, buffered.drive(connection)).await.unwrap_or(Ok(()))
         }

@@ -17,6 +17,7 @@ use quorate::changes::{Change, ChangeCursor, ChangePosition, Changes};
 use quorate::config::ClientListenerConfig;
 use quorate::machine::SerdePayload;
 use quorate::{Node, ReadLevel};
+use quorate_net::http::Closing;
 use quorate_net::internal::ResponseBudget;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -24,7 +25,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::error::{GatewayError, json_response};
-use super::http_port::Closing;
 use super::routes::CHANGES;
 use super::{json, response};
 use crate::Servable;

@@ -22,30 +22,23 @@
 //! Headers, requests and writes time out after 30 s, and a connection takes no further request
 //! after 60 s. So a stalled client does not keep its slot.
 
-use std::convert::Infallible;
-use std::pin::pin;
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::{Body, HttpBody};
+use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::header::CONNECTION;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use quorate_net::ByteStream;
-use quorate_net::internal::{AcceptLoop, Admission, ConnectionLimit, MemoryShares};
+use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
+use quorate_net::internal::{AcceptLoop, ConnectionLimit, MemoryShares};
 use quorate_program::resources::memory_limit_bytes;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
-
-use super::write_timeout::WriteTimeout;
 
 /// Maximum size of each of the two buffers of a connection, and so of the headers of a request.
 const BUFFER_BYTES_MAX: usize = 32 << 10;
@@ -54,8 +47,6 @@ const BUFFER_BYTES_MAX: usize = 32 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which the next response closes a connection, so that waiting clients get a turn.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
-/// The longest idle timeout. hyper panics if a deadline overflows.
-const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Returns the number of connections that fit into a quarter of the memory limit, if a request and
 /// its response take at most `request_bytes`.
@@ -75,13 +66,14 @@ pub async fn serve(
     let limit = ConnectionLimit::Total(connections_max);
     let port = AcceptLoop::new("the HTTP port", listener.into(), limit);
     let serve = move |stream, _, closing| serve_routes(stream, routes.clone(), closing);
-    accept(port, serve, stop, 2 * REQUEST_TIMEOUT).await;
+    serve_port(port, serve, stop, 2 * REQUEST_TIMEOUT).await;
 }
 
 async fn serve_routes(stream: ByteStream, routes: Router, closing: Closing) {
     let caller = stream.remote_addr();
     let opened_at = Instant::now();
-    let respond = move |mut request: Request| {
+    let respond = move |request: Request<Incoming>| {
+        let mut request = request.map(Body::new);
         if let Some(caller) = caller {
             request.extensions_mut().insert(ConnectInfo(caller));
         }
@@ -90,109 +82,25 @@ async fn serve_routes(stream: ByteStream, routes: Router, closing: Closing) {
             // This status tells the client that the request may have been applied.
             let timed_out = |_| StatusCode::GATEWAY_TIMEOUT.into_response();
             let mut response = responded.await.unwrap_or_else(timed_out);
-            if opened_at.elapsed() >= CONNECTION_LIFETIME && !is_upgrade(&response) {
+            let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+            if opened_at.elapsed() >= CONNECTION_LIFETIME && !is_upgrade {
                 close_after(&mut response);
             }
             response
         }
     };
-    let timeouts = Timeouts {
-        idle: REQUEST_TIMEOUT,
-        write: REQUEST_TIMEOUT,
-    };
-    serve_connection(stream, timeouts, closing, respond).await;
+    let limits = limits(REQUEST_TIMEOUT, REQUEST_TIMEOUT);
+    let _ = serve_connection(stream, limits, closing, respond).await;
 }
 
-/// The signal that a port is closing.
-#[derive(Clone, Debug)]
-pub(super) struct Closing(watch::Receiver<()>);
-
-impl Closing {
-    /// Completes once the port accepts no more connections.
-    pub(super) async fn wait(&mut self) {
-        // Nothing is ever sent, so this call returns only when the sender is dropped.
-        let _ = self.0.changed().await;
+/// Returns the limits of a connection with these timeouts.
+pub(super) const fn limits(idle_timeout: Duration, write_timeout: Duration) -> HttpLimits {
+    HttpLimits {
+        buffer_bytes_max: BUFFER_BYTES_MAX,
+        keeps_alive: true,
+        idle_timeout: Some(idle_timeout),
+        write_timeout: Some(write_timeout),
     }
-}
-
-/// Accepts connections until `stop` completes, and then gives them `close_timeout` to end.
-pub(super) async fn accept<F: Future<Output = ()> + Send + 'static>(
-    mut port: AcceptLoop<()>,
-    serve: impl Fn(ByteStream, Admission, Closing) -> F,
-    stop: impl Future<Output = ()>,
-    close_timeout: Duration,
-) {
-    let (is_open, closing) = watch::channel(());
-    let serve = move |stream, admission| serve(stream, admission, Closing(closing.clone()));
-    tokio::select! {
-        () = port.run(serve) => {}
-        () = stop => {}
-    }
-    drop(is_open);
-    let _ = timeout(close_timeout, port.drain()).await;
-}
-
-/// The timeouts of a connection.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Timeouts {
-    /// Timeout of waiting for the headers of a request, and of a write in a stream.
-    pub(super) idle: Duration,
-    /// Timeout of a write in a response with a known length.
-    pub(super) write: Duration,
-}
-
-/// Serves a connection until it ends or is upgraded. Once the port is closing, the connection ends
-/// after its current request.
-pub(super) async fn serve_connection<F: Future<Output = Response> + Send>(
-    socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    timeouts: Timeouts,
-    mut closing: Closing,
-    respond: impl Fn(Request) -> F,
-) {
-    let (write_timeout, current_timeout) = watch::channel(Some(timeouts.write));
-    let service = service_fn(move |request: Request<Incoming>| {
-        let responded = respond(request.map(Body::new));
-        let write_timeout = write_timeout.clone();
-        async move {
-            let response = responded.await;
-            write_timeout.send_replace(timeouts.of_writing(&response));
-            Ok::<_, Infallible>(response)
-        }
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(timeouts.idle.min(IDLE_TIMEOUT_MAX))
-        .max_buf_size(BUFFER_BYTES_MAX)
-        // Otherwise hyper may copy a response, and release its share of the budget too early.
-        .writev(true)
-        .serve_connection(
-            TokioIo::new(WriteTimeout::new(socket, current_timeout)),
-            service,
-        );
-    let mut connection = pin!(connection.with_upgrades());
-    tokio::select! {
-        _ = connection.as_mut() => return,
-        () = closing.wait() => {}
-    }
-    connection.as_mut().graceful_shutdown();
-    let _ = connection.await;
-}
-
-impl Timeouts {
-    /// Returns the timeout of a write in `response`. An upgraded connection has its own timeouts.
-    fn of_writing(self, response: &Response) -> Option<Duration> {
-        if is_upgrade(response) {
-            None
-        } else if response.body().size_hint().exact().is_some() {
-            Some(self.write)
-        } else {
-            Some(self.idle)
-        }
-    }
-}
-
-fn is_upgrade(response: &Response) -> bool {
-    response.status() == StatusCode::SWITCHING_PROTOCOLS
 }
 
 /// Makes `response` the last response of its connection.
@@ -212,6 +120,7 @@ mod tests {
     use std::future::pending;
 
     use axum::routing::get;
+    use hyper_util::rt::TokioIo;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 

@@ -45,7 +45,6 @@ mod server;
 #[cfg(test)]
 mod tests;
 mod upload;
-mod write_timeout;
 
 use std::io;
 use std::net::SocketAddr;

@@ -7,16 +7,19 @@ use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use quorate::client::{Permission, enable_keepalive};
 use quorate::config::ClientListenerConfig;
 use quorate::internal::caught;
 use quorate_net::ByteStream;
+use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
 use quorate_net::internal::{
     AcceptLoop, Admission, ConnectionLimit, RequestBudget, RequestPermit, SMALL_BYTES_MAX,
 };
@@ -28,7 +31,7 @@ use tracing::Instrument;
 use super::PORT;
 use super::access::{Access, Caller};
 use super::error::GatewayError;
-use super::http_port::{self, Closing, Timeouts};
+use super::http_port;
 use super::routes::required_permission;
 use super::upload::{Upload, UploadLimits};
 
@@ -40,7 +43,7 @@ pub(super) struct Server {
     routes: Router,
     access: Access,
     uploads: UploadLimits,
-    timeouts: Timeouts,
+    limits: HttpLimits,
     /// The request timeout of the node.
     request_timeout: Duration,
     connections_max: usize,
@@ -76,10 +79,7 @@ impl Server {
                 budget_timeout: request_timeout,
                 io_timeout: limits.io_timeout,
             },
-            timeouts: Timeouts {
-                idle: limits.idle_timeout,
-                write: limits.io_timeout,
-            },
+            limits: http_port::limits(limits.idle_timeout, limits.io_timeout),
             request_timeout,
             connections_max,
             slots: Arc::new(Semaphore::new(connections_max)),
@@ -99,7 +99,7 @@ impl Server {
         let server = Arc::new(self);
         let serve =
             move |stream, admission, closing| server.clone().serve(stream, admission, closing);
-        http_port::accept(port, serve, stop.map(drop), close_timeout).boxed()
+        serve_port(port, serve, stop.map(drop), close_timeout).boxed()
     }
 
     async fn serve(
@@ -118,7 +118,7 @@ impl Server {
         let Ok(Ok((socket, caller))) = secured else {
             return;
         };
-        let timeouts = self.timeouts;
+        let limits = self.limits;
         let connection = Arc::new(Connection {
             server: self,
             caller,
@@ -126,7 +126,8 @@ impl Server {
             slot: OnceLock::new(),
             closing: closing.clone(),
         });
-        let respond = move |request: Request| {
+        let respond = move |request: Request<Incoming>| {
+            let request = request.map(Body::new);
             let span = tracing::info_span!(
                 "request",
                 method = %request.method(),
@@ -135,7 +136,7 @@ impl Server {
             );
             connection.clone().respond(request).instrument(span)
         };
-        http_port::serve_connection(socket, timeouts, closing, respond).await;
+        let _ = serve_connection(socket, limits, closing, respond).await;
     }
 
     /// Passes a request to its route, and converts a timeout or a panic to an error.
