@@ -1,18 +1,24 @@
-//! Connections and authentication for a quorate cluster: between members, and between clients and
-//! members.
+//! The network layer of quorate: it dials and accepts connections, authenticates them, reloads
+//! certificates, and serves HTTP with limits.
 //!
-//! * [`Secret`]: a shared secret for mutual challenge-response authentication. Each side sends a
-//!   MAC over both sides' first messages ([`Key::proof`]). Each message holds a fresh nonce, so a
-//!   proof cannot be replayed. The secret is never sent, logged or displayed. A secret can be
-//!   reloaded, and its file may hold further accepted secrets ([`secret_list`]).
-//! * `pem` and `tls` (feature `tls`): parsing of certificates and private keys, checks of their
-//!   validity, and TLS configurations.
-//! * [`RefusalLog`] and [`LogThrottle`]: rate-limited log lines about refused handshakes.
-//! * [`Incoming`] and [`Dialer`]: the sources of accepted and of dialled connections. Both yield a
-//!   [`ByteStream`], which is a connection of any type. A TCP listener and [`TcpDialer`] are the
-//!   defaults.
-//! * [`Socket`]: a connection with or without TLS.
-//! * [`saved`]: decoding of text files in UTF-8, or in UTF-16 with a byte order mark.
+//! Only quorate's own crates use this crate, so it may change in any release. `quorate` re-exports
+//! the types that a service needs.
+//!
+//! | directory | job | main items |
+//! |---|---|---|
+//! | `auth` | shared secrets and passwords | [`Secret`], [`secret_list`], [`saved`] |
+//! | `tls` (feature `tls`) | certificates, their reload, and the handshake | `Reloadable`, `AcceptPolicy` |
+//! | `dial` | outbound connections | [`Dialer`], [`Resolver`] |
+//! | `port` | inbound connections | [`Incoming`], `AcceptLoop`, [`RefusalLog`] |
+//! | `budget` | the memory and the load of a port's clients | `RequestBudget`, `ResponseBudget`, `LoadShedder` |
+//! | `http` (feature `http`) | HTTP with limits | `serve_port`, `serve_connection` |
+//!
+//! A connection of any type is a [`ByteStream`], and TCP is the default. After the optional TLS
+//! handshake it is a [`Socket`].
+//!
+//! With a [`Secret`], each side sends a MAC over both sides' first messages ([`Key::proof`]). Each
+//! message holds a fresh nonce, so a proof cannot be replayed. The secret is never sent, logged or
+//! displayed.
 //!
 //! ```
 //! use quorate_net::{Secret, Side};
