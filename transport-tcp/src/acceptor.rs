@@ -1,7 +1,4 @@
 //! [`Acceptor`]: the task that accepts connections of peers.
-//!
-//! A connection's *purpose* is consensus messages, large frames, or bulk data such as snapshots. An
-//! *incarnation* is one run of a node's process.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,8 +1,5 @@
 //! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued
 //! frames.
-//!
-//! A connection's *purpose* is consensus messages, large frames, or bulk data such as snapshots. An
-//! *incarnation* is one run of a node's process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

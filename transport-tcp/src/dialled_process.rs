@@ -1,7 +1,4 @@
 //! [`DialledProcess`]: the process at a peer's address, and a liveness probe for that process.
-//!
-//! An *incarnation* is one run of a node's process. A *store* is a node's disk, identified by a
-//! random ID.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -15,8 +15,6 @@
 //! 28  u32  CRC32C over bytes 0 .. 28
 //! 32  ..   head, then body
 //! ```
-//!
-//! A *lane* is the priority class of a frame: control, data or bulk.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_consensus_api::{Frame, Lane};

@@ -1,9 +1,5 @@
 //! The handshake: a hello in each direction, or a hello and a refusal, in one round trip. With a
 //! shared secret a proof in each direction follows, in a second round trip.
-//!
-//! An *incarnation* is one run of a node's process. A *store* is a node's disk, identified by a
-//! random ID. A connection's *purpose* is either consensus messages or bulk data, such as
-//! snapshots.
 
 use std::sync::Arc;
 

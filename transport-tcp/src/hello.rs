@@ -15,9 +15,6 @@
 //!  .. u16  the port that the sender listens on; optional
 //!  .. fields that later versions append, which are skipped
 //! ```
-//!
-//! An *incarnation* is one run of a node's process. A *store* is a node's disk, identified by a
-//! random ID.
 
 use std::ops::RangeInclusive;
 

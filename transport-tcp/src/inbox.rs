@@ -1,6 +1,4 @@
 //! [`Inbox`]: the received frames that the node has not taken yet.
-//!
-//! A connection's *purpose* is consensus messages, large frames, or bulk data such as snapshots.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

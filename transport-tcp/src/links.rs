@@ -1,7 +1,5 @@
 //! [`Links`]: the peers that this node dials, with up to three connections each. Every connection
 //! has its own outbox (send queue).
-//!
-//! A *lane* is the priority class of a frame: control, data or bulk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! [`Outbox`]: the frames queued for one connection.
-//!
-//! A *lane* is the priority class of a frame: control, data or bulk.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};

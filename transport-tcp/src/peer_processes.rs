@@ -1,6 +1,4 @@
 //! [`PeerProcesses`]: decides between several processes that connect under the same node id.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! [`Reader`]: the task that reads an inbound connection.
-//!
-//! A connection's *purpose* is consensus messages, large frames, or bulk data such as snapshots.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,8 +1,5 @@
 //! [`Registry`]: the state that all tasks of a transport share. Admits peers and throttles reports
 //! to the operator.
-//!
-//! An *incarnation* is one run of a node's process. A *store* is a node's disk, identified by a
-//! random ID.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;

@@ -1,6 +1,4 @@
 //! [`ClientPorts`]: the ports for clients and for metrics.
-//!
-//! The *accounts* are the users, roles and permissions.
 
 use quorate::Node;
 use quorate::transport::Incoming;

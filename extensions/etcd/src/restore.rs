@@ -1,8 +1,5 @@
 //! The command `restore`: initializes a member of a new cluster from a snapshot of this server or
 //! of etcd, or from a past state in an archive or in a stopped member's directory.
-//!
-//! A member's *origin* is its saved identity: the cluster's name, its own ID and its last known
-//! peers.
 
 use std::fmt::Display;
 use std::fs::{self, File};

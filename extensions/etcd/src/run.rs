@@ -1,6 +1,4 @@
 //! Runs a member until a signal stops it.
-//!
-//! A *roster query* is another member's request for the cluster's name, ID and member list.
 
 use std::pin::pin;
 use std::time::Duration;

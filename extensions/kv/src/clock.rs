@@ -1,6 +1,4 @@
 //! The wall clock of this member.
-//!
-//! *Log time* is the timestamp of the last applied command, which is equal on all replicas.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

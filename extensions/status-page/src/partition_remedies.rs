@@ -1,9 +1,6 @@
 //! The remedies for the groups of a map and of its partitions. These groups refuse direct
 //! membership changes, and their hosts cannot be recovered offline, so the remedies for a single
 //! group do not apply.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. Each partition
-//! is a group, and so is the *map*, which records each partition's keys and hosts.
 
 use quorate_consensus_api::NodeId;
 use quorate_consensus_api::health::ProblemKind;

@@ -1,9 +1,5 @@
 //! [`PartitionTable`]: the content of `/partitions.json`, and the metrics of partitions. The
 //! crate's README documents the fields.
-//!
-//! A *partition* is a consensus group that serves a key range or a hash slot. A *host* runs
-//! replicas of many partitions. The *map* is the replicated record of each partition's keys and
-//! hosts. The *planner* balances leaders and replicas, and splits ranges.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,4 @@
 //! [`Problem`]: a problem of the health model, with the commands that fix it.
-//!
-//! The *observer* is the node that has run the health check. The *map* is the replicated record of
-//! each partition's keys and hosts.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -1,7 +1,5 @@
 //! The checks that precede a call: the host whitelist, the client certificate, and cross-origin
 //! resource sharing (CORS).
-//!
-//! The *gateway* serves etcd's gRPC API as HTTP requests with JSON bodies.
 
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,

@@ -11,9 +11,6 @@
 //! | `restoring` | the snapshot during a restore. It is removed last, so it shows that the restore is incomplete |
 //!
 //! With `--wal-dir`, the logs are in that directory.
-//!
-//! An origin is the saved identity of a member: the cluster's name, the member's ID and its last
-//! known peers.
 
 use std::fmt::Display;
 use std::fs::{self, File};

@@ -1,8 +1,5 @@
 //! `--force-new-cluster`: turns the data directory of a survivor into that of the only member of a
 //! new cluster.
-//!
-//! A member's *origin* is its saved identity: the cluster's name, its own ID and its last known
-//! peers.
 
 use quorate::offline::{NewMember, Survivor};
 use quorate_etcd::State;

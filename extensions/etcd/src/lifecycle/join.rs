@@ -1,8 +1,7 @@
 //! The first start of a member that was added to an existing cluster: it learns its identity from
 //! its peers.
 //!
-//! The peers respond with a [`Roster`], which is the cluster's name, ID and member list. The member
-//! saves the resulting identity as its [`Origin`].
+//! The peers respond with a [`Roster`], from which the member creates its [`Origin`].
 
 use std::time::Duration;
 

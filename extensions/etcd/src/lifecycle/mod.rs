@@ -5,10 +5,6 @@
 //! DataDirectory ─► force_new_cluster ─► join ─► Origin ─► node ─► monitor
 //!                                        └── roster ◄── peer_port ◄──┘ of the other members
 //! ```
-//!
-//! A member's *origin* is its saved identity: the cluster's name, its own ID and its last known
-//! peers. A *roster* is a cluster's name, ID and member list, which a member requests from its
-//! peers to learn its own ID or to find out that it was removed.
 
 mod directory;
 mod force_new_cluster;

@@ -3,9 +3,6 @@
 //!
 //! The log lines about a connected peer and about the removal contain etcd's phrases. The start
 //! script of Bitnami's image waits for either phrase whenever a pod restarts.
-//!
-//! A member's *origin* is its saved identity and its last known peers. A *roster* is a cluster's
-//! name, ID and member list, as a peer reports them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

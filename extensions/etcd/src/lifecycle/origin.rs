@@ -12,8 +12,8 @@ use crate::flags::Settings;
 const SEPARATOR: char = '~';
 const SUFFIX_DIGITS: usize = 16;
 
-/// The content of `origin.json`. As in etcd, the `--initial-*` flags apply only until this file
-/// exists.
+/// The saved identity of a member, in `origin.json`: the cluster's name, the member's ID and its
+/// last known peers. As in etcd, the `--initial-*` flags apply only until this file exists.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Origin {
     /// The cluster's name: its token, with a suffix if the cluster replaces another cluster of that

@@ -1,7 +1,5 @@
 //! The peer port: separates roster queries from the connections of the transport, and responds to
 //! the queries.
-//!
-//! A roster query is another member's request for the cluster's name, ID and member list.
 
 use std::time::Duration;
 

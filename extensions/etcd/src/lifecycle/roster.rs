@@ -37,7 +37,8 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 const WRONG_SECRET: &str = "the peer secrets differ; give all members the same --peer-secret-file";
 
-/// The identity and the members of a cluster, as of a linearizable read.
+/// The name, the ID and the members of a cluster, as of a linearizable read. A member requests the
+/// roster from its peers to learn its own ID, or to find out that it was removed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Roster {
     pub(super) cluster: String,

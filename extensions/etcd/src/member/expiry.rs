@@ -1,7 +1,4 @@
 //! [`Expiry`]: what this member has observed of the leases' renewals and the tokens' use.
-//!
-//! A token that is in use is *extended*: the log records a later expiry time for it. Tokens expire
-//! by *log time*, the timestamp of the last applied entry.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -1,7 +1,4 @@
 //! [`MemberHandle`]: a running node and the resources that all gRPC services share.
-//!
-//! The *store* holds the keys, their history and the leases. The *accounts* are the users, roles
-//! and permissions. *Log time* is the timestamp of a log entry, which is equal on all members.
 
 pub(crate) mod availability;
 mod blocking_pool;

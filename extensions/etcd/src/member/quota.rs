@@ -1,8 +1,5 @@
 //! This member's part in the quota: its own limit, the check before a write is proposed, and the
 //! condition in the health model.
-//!
-//! The *quota* limits the size of the state. Each member publishes its own quota in the log, and
-//! the lowest applies.
 
 use std::time::Duration;
 

@@ -4,8 +4,6 @@
 //! states may lack users or permissions, so they must not be served. The gate opens when the member
 //! has reached the cluster. Without a majority, the gate opens if the member has replayed its log,
 //! and has the accounts with which it last served.
-//!
-//! The *accounts* are the users, roles and permissions.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,4 @@
 //! The background task that keeps the members' quotas in the replicated state up to date.
-//!
-//! The *quota* limits the size of the state. Each member publishes its own quota in the log, and
-//! the lowest applies.
 
 use std::time::Duration;
 

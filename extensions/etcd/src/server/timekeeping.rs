@@ -1,7 +1,4 @@
 //! Background tasks that end leases, extend tokens, and advance time in an idle cluster.
-//!
-//! *Log time* is the timestamp of a log entry, which is equal on all members. The *lease clock* is
-//! the replicated time by which leases expire. A *tick* is a command that only advances log time.
 
 use quorate::Error;
 use quorate_coordination::{Command, Ticker};

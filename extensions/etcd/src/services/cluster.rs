@@ -1,7 +1,7 @@
 //! etcd's Cluster service: membership changes and the member list.
 //!
-//! An [`Announcement`] is the name and the URLs of a member. The membership has only IDs and peer
-//! addresses, so the state machine replicates the announcements.
+//! The membership has only IDs and peer addresses, so the state machine replicates each member's
+//! [`Announcement`].
 
 use quorate::admin::Membership;
 use quorate::transport::{Address, ConnectionState};

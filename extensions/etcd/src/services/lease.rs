@@ -1,7 +1,7 @@
 //! etcd's Lease service.
 //!
-//! The *lease clock* is the replicated time by which leases expire. Each member also has a local
-//! *timer*, which measures the time since each renewal that the member has seen.
+//! Beside the replicated lease clock, each member has a local timer, which measures the time since
+//! each renewal that the member has seen.
 
 use std::pin::Pin;
 

@@ -1,8 +1,5 @@
 //! [`State`]: the replicated state machine, with the store, the accounts, the alarms and the
 //! members' names and URLs.
-//!
-//! The *store* holds the keys, their history and the leases. The *accounts* are the users, roles
-//! and permissions. *Log time* is the timestamp of a log entry, which is equal on all members.
 
 mod format;
 pub(crate) mod quotas;

@@ -1,9 +1,5 @@
 //! [`Quotas`]: the limit on the size of the state, and the alarm that a write beyond the limit
 //! raises.
-//!
-//! Each member publishes its own quota in the log, and the lowest quota applies. Writes are checked
-//! when they are applied, so all members reject the same writes whatever their flags, and writes in
-//! flight cannot overshoot.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::Alarm;
 
-/// The members' quotas, in bytes.
+/// The members' limits on the size of the state, in bytes.
+///
+/// Each member publishes its own quota in the log, and the lowest quota applies. Writes are checked
+/// when they are applied, so all members reject the same writes whatever their flags, and writes in
+/// flight cannot overshoot.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Quotas {
     by_member: BTreeMap<NodeId, u64>,

@@ -1,10 +1,4 @@
 //! [`ExtendedTokens`]: the later expiry times of tokens that are in use.
-//!
-//! A token contains its first expiry time. A member that sees the token in use proposes a later
-//! time, which then holds at all members. An extension only replaces the expiry time: the
-//! signature, the user and the password are checked as before.
-//!
-//! *Log time* is the timestamp of a log entry, which is equal on all members.
 
 use imbl::{OrdMap, OrdSet};
 use quorate::machine::LogTime;
@@ -29,6 +23,10 @@ pub struct TokenExtension {
 }
 
 /// The expiry times of extended tokens, in milliseconds of log time. Cloning is cheap.
+///
+/// A token contains its first expiry time. A member that sees the token in use proposes a later
+/// time, which then holds at all members. An extension only replaces the expiry time: the
+/// signature, the user and the password are checked as before.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ExtendedTokens {
     ends_ms: OrdMap<TokenId, u64>,

@@ -3,10 +3,6 @@
 //! All commands of a run share a session. The members deduplicate retries by the command's sequence
 //! number in that session. An error states whether the command may have been applied. Each run has
 //! a new session, so a command that is repeated in another run may be applied twice.
-//!
-//! *Log time* is the timestamp of the last applied command, which is equal on all replicas. Keys
-//! expire by log time. An expiry is *undecided* if the key has expired by the wall clock, but not
-//! yet by log time.
 
 use std::io::{self, BufRead, Read, Write};
 use std::path::PathBuf;

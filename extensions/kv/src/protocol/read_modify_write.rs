@@ -3,9 +3,6 @@
 //!
 //! They use optimistic concurrency control: read the key, propose the write on condition that the
 //! version is unchanged, and retry on conflict.
-//!
-//! A *step* is a single write or query of the store. *Log time* is the timestamp of the last
-//! applied command, which is equal on all replicas.
 
 use bytes::Bytes;
 use quorate::machine::{Index, LogTime};

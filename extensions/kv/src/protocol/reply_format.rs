@@ -1,7 +1,5 @@
 //! [`ReplyFormat`]: derives the reply to a Redis command from the response to the store command
 //! that implements it.
-//!
-//! A *step* is a single write or query of the store.
 
 use bytes::Bytes;
 use quorate::machine::LogTime;

@@ -1,6 +1,4 @@
 //! [`Request`]: a parsed Redis command.
-//!
-//! A *step* is a single write or query of the store.
 
 use bytes::Bytes;
 

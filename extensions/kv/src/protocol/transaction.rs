@@ -2,8 +2,6 @@
 //!
 //! The queued commands become a single store command. So the transaction is isolated, and atomic
 //! across crashes. The store compares the versions of watched keys when it applies that command.
-//!
-//! A *step* is a single write or query of the store.
 
 use bytes::Bytes;
 use quorate::machine::LogTime;

@@ -3,8 +3,6 @@
 //! The log contains only TTLs relative to log time. An absolute time is converted to a TTL here,
 //! with the wall clock of this member. The log time of the command is read from the same clock
 //! milliseconds later, when the command is proposed.
-//!
-//! *Log time* is the timestamp of the last applied command, which is equal on all replicas.
 
 use bytes::Bytes;
 

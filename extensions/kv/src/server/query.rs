@@ -4,10 +4,6 @@
 //! A range query runs on a copy of the store, beside the writes. It stays out of the log even if an
 //! expiry is undecided, because every replica would evaluate it between two writes. Instead,
 //! [`advance_log_time`] decides the expiry, and the query is repeated at log time.
-//!
-//! *Log time* is the timestamp of the last applied command, which is equal on all replicas. Keys
-//! expire by log time. An expiry is *undecided* if the key has expired by the wall clock, but not
-//! yet by log time.
 
 use std::sync::Arc;
 

@@ -3,8 +3,6 @@
 //!
 //! These types are independent of the Redis protocol. The module `protocol` translates Redis
 //! commands into them.
-//!
-//! *Log time* is the timestamp of the last applied command, which is equal on all replicas.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,5 @@
 //! [`Keyspace`]: the map of keys to values. Its order is the same on every replica, so a SCAN can
 //! continue on any member.
-//!
-//! *Log time* is the timestamp of the last applied command, which is equal on all replicas.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

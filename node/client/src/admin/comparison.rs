@@ -1,6 +1,5 @@
-//! The admin client's side of a comparison of replicas.
-//!
-//! The *marker* is a random value in a no-op write. Each member computes its digest at that entry.
+//! The admin client's side of a comparison of replicas. It writes a random marker in a no-op, and
+//! each member computes its digest at that entry.
 
 use std::time::Duration;
 

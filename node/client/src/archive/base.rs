@@ -1,6 +1,4 @@
 //! [`BaseJob`]: takes a base in the background, while the archiver keeps reading entries.
-//!
-//! A *base* is a backup in an archive.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,10 +1,5 @@
 //! [`Follower`]: the loop of an archiver. It reads entries, writes them in batches, and schedules
 //! the bases and the pruning.
-//!
-//! A *base* is a backup in an archive. It is *staged* outside of the archive until it is complete,
-//! and until the entries reach it. After a *gap*, where no member has the next entry, the entries
-//! continue at the staged base, and are staged with it. So a base may take longer than the members
-//! retain their logs.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -46,7 +41,9 @@ struct NewestBase {
     expires_at: Instant,
 }
 
-/// A running archiver.
+/// A running archiver. It stages a base outside of the archive until the base is complete, and
+/// until the entries reach it. After a gap, the entries continue at the staged base, and are staged
+/// with it. So a base may take longer than the members retain their logs.
 pub(super) struct Follower<'a> {
     directory: Directory,
     members: Members,

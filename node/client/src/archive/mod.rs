@@ -1,8 +1,5 @@
 //! [`Archiver`]: follows a cluster through its client ports, and keeps an archive of it.
 //!
-//! A *base* is a backup in an archive. A *gap* is a run of entries that all members compacted
-//! before the archiver read them.
-//!
 //! | module | job |
 //! |---|---|
 //! | `members` | reads entries from any member, and reports the lag to all members |
@@ -36,9 +33,9 @@ use crate::archive::members::Members;
 
 /// Keeps a continuous archive of a cluster, or of a group of a host, in a directory.
 ///
-/// The archiver writes a backup, and then the committed entries, at most about a second after their
-/// commit. The members retain nothing for it. It may be killed at any time, and continues where the
-/// directory ends.
+/// The archiver writes a backup as the base, and then the committed entries, at most about a second
+/// after their commit. The members retain nothing for it. It may be killed at any time, and
+/// continues where the directory ends.
 ///
 /// If every reachable node has compacted an entry that the archive lacks, the archiver waits 10 s
 /// for an unreachable node before it accepts a gap. On a nearly full disk, the archiver waits.

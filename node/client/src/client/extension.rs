@@ -1,6 +1,4 @@
 //! [`ExtensionClient`]: sends the requests of an extension to the client listeners of members.
-//!
-//! An *extension* is a service with its own request type on the client port.
 
 use std::fmt;
 use std::marker::PhantomData;

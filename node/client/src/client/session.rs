@@ -1,6 +1,4 @@
 //! [`Session`]: the client side of a session, which allocates the sequence numbers of commands.
-//!
-//! A *session* numbers a client's commands, so that the replicas detect retries.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;

@@ -1,12 +1,4 @@
 //! [`Tracker`]: finds the members of a cluster from a few addresses, and follows their changes.
-//!
-//! A *given* address comes from the user. An *advertised* address comes from a member's health
-//! report. A member is *reached* if it has answered the last poll, at either kind of address.
-//!
-//! A *poll* asks for the status on each open connection, which costs a member little and wakes no
-//! quiescent group. A *search* asks a member for the advertised addresses, and dials the members
-//! that are not reached. It runs after a change, and with a backoff while a member is missing.
-//! Requests go only to reached members, so a wrong advertised address delays no request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -44,6 +36,14 @@ const SEARCH_BACKOFF: Backoff = Backoff::new(POLL_INTERVAL_MIN, Duration::from_s
 
 /// Follows the members of the first cluster that it reaches. Its task ends when the tracker is
 /// dropped.
+///
+/// A *given* address comes from the user. An *advertised* address comes from a member's health
+/// report. A member is *reached* if it has answered the last poll, at either kind of address.
+///
+/// A *poll* asks for the status on each open connection, which costs a member little and wakes no
+/// quiescent group. A *search* asks a member for the advertised addresses, and dials the members
+/// that are not reached. It runs after a change, and with a backoff while a member is missing.
+/// Requests go only to reached members, so a wrong advertised address delays no request.
 #[derive(Debug)]
 pub(crate) struct Tracker {
     shared: Arc<Shared>,

@@ -1,7 +1,4 @@
 //! [`AdminCall`]: administrative requests and their encoding.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extension*
-//! is a service with its own request type on the client port.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Padded, Rest, Unused};

@@ -1,6 +1,4 @@
 //! [`ExtensionRequest`]: the request type of an extension, which both sides of a connection share.
-//!
-//! An *extension* is a service with its own request type on the client port.
 
 use quorate_consensus_api::Payload;
 

@@ -3,8 +3,6 @@
 //! ```text
 //! list of groups   u32 group   text role, empty if none   u8 0, or u8 1 and u64 leader   u64 term   u64 applied   u8 has stopped
 //! ```
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Flag, Optional};

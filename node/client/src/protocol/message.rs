@@ -1,7 +1,5 @@
 //! [`Request`] and [`Reply`]: the messages between a client and a member, independent of the
 //! transport.
-//!
-//! A *session* numbers a client's commands, so that the replicas detect retries.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{Error, Index, Payload, SessionOp};

@@ -1,5 +1,4 @@
-//! The client protocol: messages, their wire format, and the socket and TLS support that both sides
-//! use.
+//! The client protocol: the messages, their wire format, and the socket options of both sides.
 
 pub(crate) mod admin_call;
 pub(crate) mod archive;

@@ -1,7 +1,4 @@
 //! A connection to the listener itself, as a handshake that names a reserved group.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extension*
-//! is a service with its own request type on the client port.
 
 use quorate_consensus_api::GroupId;
 

@@ -1,6 +1,4 @@
 //! The server side of admin calls, including the streaming of backups.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log.
 
 use std::sync::Arc;
 

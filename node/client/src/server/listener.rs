@@ -1,8 +1,5 @@
 //! [`ClientListener`]: accepts clients for a node or a host, and routes each connection to the
 //! requested group or extension.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extension*
-//! is a service with its own request type on the client port.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,8 +1,5 @@
 //! [`ManagedGroups`]: groups that an extension manages. Operators can inspect such a group, but
 //! cannot change its state or its members.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extension*
-//! is a service with its own request type on the client port.
 
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
 //! [`GroupService`]: serves the requests on the connections that a listener has admitted to a
 //! group.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log.
 
 use std::sync::Arc;
 

@@ -1,7 +1,4 @@
 //! etcd's Auth service: logins, users, roles and permissions.
-//!
-//! *Log time* is the timestamp of a log entry, which is equal on all members. Tokens expire by log
-//! time, and a *tick* is a command that advances it.
 
 mod signing_key;
 mod token;

@@ -1,8 +1,5 @@
 //! [`Token`]: the credential that a client sends after its login. Tokens are signed, so every
 //! member can verify them.
-//!
-//! The *accounts* are the users, roles and permissions. *Log time* is the timestamp of a log entry,
-//! which is equal on all members.
 
 use std::fmt::Write;
 

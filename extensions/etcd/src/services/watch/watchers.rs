@@ -2,8 +2,6 @@
 //!
 //! Watchers with the same options and start revision are coalesced, unless they accept fragments:
 //! they share one [`Feed`], whose events are encoded once.
-//!
-//! A *feed* is a watch on the store, which yields the responses for its watchers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::{Context, Poll, ready};
