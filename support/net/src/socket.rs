@@ -26,13 +26,6 @@ pub type Reader = Box<dyn AsyncRead + Send + Unpin>;
 /// The write half of a [`Socket`].
 pub type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
-impl Socket {
-    /// Returns the underlying TCP stream.
-    pub fn tcp(&self) -> &TcpStream {
-        self.get_ref()
-    }
-}
-
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
     /// Returns the underlying stream.
     pub fn get_ref(&self) -> &S {

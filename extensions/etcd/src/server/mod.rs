@@ -220,9 +220,8 @@ impl Server {
         });
         let limit = ConnectionLimit::Total(self.member.budgets().connections_max);
         let port = AcceptLoop::new("the client port", incoming, limit);
-        let serve = |stream, _, closing| {
-            handle_connection(stream, self.clone(), protocols, tls.clone(), closing)
-        };
+        let serve =
+            |stream, _, closing| serve(stream, self.clone(), protocols, tls.clone(), closing);
         let stop = async {
             tokio::select! {
                 () = stopped(self.member.availability()) => {}
@@ -255,47 +254,29 @@ async fn promote_periodically(member: MemberHandle) {
     }
 }
 
-/// Performs the TLS handshake if the port uses TLS, and serves the connection.
-async fn handle_connection(
+/// Runs the TLS handshake if the port uses TLS, and serves the connection until the client
+/// disconnects or the port closes.
+async fn serve(
     stream: ByteStream,
     server: Server,
     protocols: Protocols,
     tls: Option<Tls>,
-    closing: Closing,
+    mut closing: Closing,
 ) {
     if let Some(tcp) = stream.as_tcp() {
         // HTTP/1 has no pings, so only TCP detects that the client of an idle stream has vanished.
         let _ = SockRef::from(tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE));
     }
-    let Some(tls) = tls else {
-        return serve(stream, server, protocols, false, None, closing).await;
-    };
-    let Ok(Some(socket)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await else {
-        return;
+    let socket = match &tls {
+        Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+            Ok(Ok(socket)) => socket,
+            Ok(Err(_)) | Err(_) => return,
+        },
+        None => Socket::Plain(stream),
     };
     let is_encrypted = matches!(socket, Socket::Tls(_));
-    let user = tls.user(&socket).map(Arc::from);
-    serve(
-        socket.into(),
-        server,
-        protocols,
-        is_encrypted,
-        user,
-        closing,
-    )
-    .await;
-}
-
-/// Serves a connection until the client disconnects or the node stops. `user` is the user named in
-/// the client certificate.
-async fn serve(
-    stream: ByteStream,
-    server: Server,
-    protocols: Protocols,
-    is_encrypted: bool,
-    user: Option<Arc<str>>,
-    mut closing: Closing,
-) {
+    let user = tls.and_then(|tls| tls.user(&socket)).map(Arc::from);
+    let stream = ByteStream::from(socket);
     // The same port serves HTTP/2, so the HTTP/1 server of `quorate_net` does not fit.
     let mut builder = Builder::new(TokioExecutor::new());
     builder

@@ -4,6 +4,7 @@ mod config;
 mod peer;
 mod verifier;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -118,16 +119,14 @@ impl Tls {
         }
     }
 
-    /// Reloads the files, and runs the TLS handshake. Logs a failed handshake and returns `None`.
-    pub(crate) async fn accept(&self, stream: ByteStream) -> Option<Socket<ByteStream>> {
+    /// Reloads the files, and runs the TLS handshake. Logs a failed handshake.
+    pub(crate) async fn accept(&self, stream: ByteStream) -> io::Result<Socket<ByteStream>> {
         let config = || {
             self.reload();
             self.shared.files.loaded(|loaded| loaded.config.clone())
         };
         let accepted = policy(self.is_optional).accept(stream, config).await;
-        accepted
-            .map_err(|error| self.shared.refusals.record_accept(error))
-            .ok()
+        accepted.map_err(|error| self.shared.refusals.record_accept(error))
     }
 
     /// Returns the user in the client certificate, if [`name_users`](Self::name_users) is on.
@@ -165,18 +164,12 @@ impl Sources for Files {
     fn load(&self, audit: &mut CertificateAudit) -> Result<Loaded, TransportError> {
         let config = &self.config;
         let certificate = read_certificate(&config.certificate, &config.key, audit)?;
-        let authorities = verifier::read_authorities(config.authority.as_deref(), audit)?;
-        let verifier = Verifier::new(config, authorities.as_ref())?;
-        let mut is_signed_by_authority = false;
-        if let Some(authorities) = &authorities {
-            let mut with_issuer = audit.clone();
-            if !verifier.is_authority(&certificate.leaf()) {
-                with_issuer.require_issuer(&certificate, CertificateUsage::Server, authorities);
-            }
-            is_signed_by_authority = with_issuer.check().is_ok();
-            if self.requires_issuer {
-                *audit = with_issuer;
-            }
+        let verifier = Verifier::read(config, config.authority.as_deref(), audit)?;
+        let mut with_issuer = audit.clone();
+        verifier.require_issuer(&certificate, CertificateUsage::Server, &mut with_issuer);
+        let is_signed_by_authority = config.authority.is_some() && with_issuer.check().is_ok();
+        if self.requires_issuer {
+            *audit = with_issuer;
         }
         let builder = ServerConfig::builder_with_provider(config.provider())
             .with_protocol_versions(&config.versions())

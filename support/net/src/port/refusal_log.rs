@@ -104,3 +104,17 @@ impl RefusalLog {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::captured_log::CapturedLog;
+
+    #[test]
+    fn explanation_of_port_is_logged() {
+        let log = CapturedLog::start();
+        let refusals = RefusalLog::new("the port").explaining(|_| Some(("name", "no name".into())));
+        refusals.record_tls(None, &io::Error::other("refused"));
+        assert_eq!(log.count("from an unknown address: no name"), 1);
+    }
+}

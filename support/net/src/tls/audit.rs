@@ -50,17 +50,6 @@ impl CertificateAudit {
         Ok(parsed)
     }
 
-    /// Reads CA certificates like [`Authorities::read`], and adds them.
-    pub fn read_authorities(
-        &mut self,
-        source: &Source,
-        remedy: &str,
-    ) -> Result<Authorities, TransportError> {
-        let authorities = Authorities::read(source, remedy)?;
-        self.add_authorities(&authorities.certificates, source);
-        Ok(authorities)
-    }
-
     /// Adds a certificate and its intermediates, which were read from `source`. Each must be valid
     /// now.
     pub fn add_certificate(&mut self, certificate: &Certificate, source: &Source) {
@@ -80,9 +69,22 @@ impl CertificateAudit {
         }
     }
 
-    /// Adds CA certificates, which were read from `source`. At least one must be valid now.
-    pub fn add_authorities(&mut self, certificates: &[CertificateDer<'_>], source: &Source) {
-        let added = certificates
+    /// Reads CA certificates like [`Authorities::read`], and adds them. At least one must be valid
+    /// now.
+    pub fn read_authorities(
+        &mut self,
+        source: &Source,
+        remedy: &str,
+    ) -> Result<Authorities, TransportError> {
+        let authorities = Authorities::read(source, remedy)?;
+        self.add_authorities(&authorities);
+        Ok(authorities)
+    }
+
+    fn add_authorities(&mut self, authorities: &Authorities) {
+        let source = &authorities.source;
+        let added = authorities
+            .certificates
             .iter()
             .filter_map(|der| validity(der, &named("the authority", der), source));
         let added: Vec<_> = added.collect();
@@ -159,6 +161,11 @@ impl CertificateAudit {
             }
         }
     }
+}
+
+/// Returns false if `certificate` has expired or is not valid yet.
+pub fn is_current(certificate: &CertificateDer<'_>) -> bool {
+    x509::validity(certificate).is_none_or(|(start, end)| (start..=end).contains(&now()))
 }
 
 /// Verifies that one of `roots` has signed `certificate` for `usage`.
@@ -242,7 +249,7 @@ fn now() -> LogTime {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
+    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 
     use super::*;
     use crate::authority::Authority;
@@ -255,11 +262,10 @@ mod tests {
         let [certificate, key] = issuer.issue_with(&["a"], adjust);
         let certificate = Certificate::parse(&certificate, &key, "its").unwrap();
         let mut audit = CertificateAudit::default();
-        let source = Source::File("a.pem".into());
-        audit.add_certificate(&certificate, &source);
         let mut authorities = Authorities::read(&trusted.into(), "").unwrap();
-        audit.add_authorities(&authorities.certificates, &source);
-        authorities.source = source;
+        authorities.source = Source::File("a.pem".into());
+        audit.add_certificate(&certificate, &authorities.source);
+        audit.add_authorities(&authorities);
         audit.require_issuer(
             &certificate,
             CertificateUsage::ServerAndClient,
@@ -291,6 +297,24 @@ mod tests {
             server_only.contains("do not accept the certificate"),
             "{server_only}"
         );
+    }
+
+    #[test]
+    fn certificate_outside_its_period_is_not_current() {
+        let is_current_in = |start, end| {
+            let mut params = CertificateParams::default();
+            params.not_before = date_time_ymd(start, 1, 1);
+            params.not_after = date_time_ymd(end, 1, 1);
+            is_current(
+                params
+                    .self_signed(&KeyPair::generate().unwrap())
+                    .unwrap()
+                    .der(),
+            )
+        };
+        assert!(is_current_in(2000, 3000));
+        assert!(!is_current_in(2000, 2001));
+        assert!(!is_current_in(3000, 3001));
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod reloadable;
 mod x509;
 
 pub use accept::{AcceptError, AcceptPolicy};
-pub use audit::{CertificateAudit, CertificateUsage};
+pub use audit::{CertificateAudit, CertificateUsage, is_current};
 pub use config::{Authorities, Certificate, Source, authorities, caller, callers};
 pub(crate) use failure::explain;
 pub use failure::{peer_lacks_tls, remedy_for_alert, remedy_for_certificate};

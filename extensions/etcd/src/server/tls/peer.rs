@@ -175,20 +175,14 @@ impl Sources for Files {
             ),
             None => (None, CertificateUsage::ServerAndClient),
         };
-        let authorities = verifier::read_authorities(port.authority.as_deref(), audit)?;
-        let callers = Verifier::new(port, authorities.as_ref())?;
+        let callers = Verifier::read(port, port.authority.as_deref(), audit)?;
         let is_own_authority = callers.is_authority(&certificate.leaf());
-        if let Some(authorities) = &authorities
-            && !is_own_authority
-        {
-            audit.require_issuer(&certificate, usage, authorities);
-        }
+        callers.require_issuer(&certificate, usage, audit);
         let identity = client_certificate.as_ref().unwrap_or(&certificate);
         let mut client = caller(Arc::new(RootCertStore::empty()), Some(identity), PROTOCOL)?;
         // The audit covers only the authorities of the port.
         let unaudited = &mut CertificateAudit::default();
-        let dialled = verifier::read_authorities(dialled_authority.as_deref(), unaudited)?;
-        let dialled = Verifier::new(port, dialled.as_ref())?;
+        let dialled = Verifier::read(port, dialled_authority.as_deref(), unaudited)?;
         Arc::make_mut(&mut client)
             .dangerous()
             .set_certificate_verifier(dialled);

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate::transport::TransportError;
-use quorate_net::tls::{Authorities, CertificateAudit, Source, callers, common_name};
+use quorate_net::tls::{
+    Authorities, Certificate, CertificateAudit, CertificateUsage, callers, common_name, is_current,
+};
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
@@ -17,8 +19,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
 };
 
 use super::TlsConfig;
@@ -41,26 +42,28 @@ pub(super) struct Verifier {
 /// The trusted authorities, in the forms that the checks need.
 #[derive(Debug)]
 struct Trust {
-    certificates: Vec<CertificateDer<'static>>,
-    roots: Arc<RootCertStore>,
+    authorities: Authorities,
     clients: Arc<dyn ClientCertVerifier>,
 }
 
 impl Verifier {
-    /// Creates a verifier for the allowed names of `config`. Without `authorities`, nothing is
-    /// verified.
-    pub(super) fn new(
+    /// Creates a verifier for the allowed names of `config`, and the authorities in `file`, which
+    /// it adds to `audit`. Without `file`, nothing is verified.
+    pub(super) fn read(
         config: &TlsConfig,
-        authorities: Option<&Authorities>,
+        file: Option<&Path>,
+        audit: &mut CertificateAudit,
     ) -> Result<Arc<Self>, TransportError> {
-        let trust = match authorities {
-            Some(authorities) => Some(Trust {
-                certificates: authorities.certificates.clone(),
-                roots: Arc::clone(&authorities.roots),
-                clients: callers(Arc::clone(&authorities.roots), false)?,
-            }),
-            None => None,
-        };
+        let mut trust = None;
+        if let Some(file) = file {
+            let remedy = "give the authority that signs the other side's certificates";
+            let authorities = audit.read_authorities(&file.into(), remedy)?;
+            let clients = callers(Arc::clone(&authorities.roots), false)?;
+            trust = Some(Trust {
+                authorities,
+                clients,
+            });
+        }
         let common_names = config.allowed_common_names.clone();
         let hosts = config.allowed_hosts.clone();
         if trust.is_none() && !(common_names.is_empty() && hosts.is_empty()) {
@@ -82,18 +85,24 @@ impl Verifier {
     /// authority as an end entity. Accepting it grants nothing new, because the holder of its key
     /// can sign any certificate.
     pub(super) fn is_authority(&self, certificate: &CertificateDer<'_>) -> bool {
-        let Some(trust) = &self.trust else {
-            return false;
-        };
-        if !trust.certificates.iter().any(|known| known == certificate) {
-            return false;
+        let trust = self.trust.as_ref();
+        trust.is_some_and(|trust| trust.authorities.certificates.contains(certificate))
+            && is_current(certificate)
+    }
+
+    /// Requires in `audit` that this member's `certificate` is an authority or is signed by an
+    /// authority, if there are authorities.
+    pub(super) fn require_issuer(
+        &self,
+        certificate: &Certificate,
+        usage: CertificateUsage,
+        audit: &mut CertificateAudit,
+    ) {
+        if let Some(trust) = &self.trust
+            && !self.is_authority(&certificate.leaf())
+        {
+            audit.require_issuer(certificate, usage, &trust.authorities);
         }
-        let mut audit = CertificateAudit::default();
-        audit.add_authorities(
-            std::slice::from_ref(certificate),
-            &Source::from(&**certificate),
-        );
-        audit.check().is_ok()
     }
 
     fn check_names(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
@@ -111,16 +120,6 @@ impl Verifier {
             Err(CertificateError::ApplicationVerificationFailure.into())
         }
     }
-}
-
-/// Reads the authorities in `file`, if there is a file, and adds them to `audit`.
-pub(super) fn read_authorities(
-    file: Option<&Path>,
-    audit: &mut CertificateAudit,
-) -> Result<Option<Authorities>, TransportError> {
-    let remedy = "give the authority that signs the other side's certificates";
-    file.map(|file| audit.read_authorities(&file.into(), remedy))
-        .transpose()
 }
 
 /// Implements the methods that check the signature of the handshake. Both traits have them.
@@ -189,12 +188,12 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Some(Trust { roots, .. }) = &self.trust {
+        if let Some(trust) = &self.trust {
             let parsed = ParsedCertificate::try_from(certificate)?;
             if !self.is_authority(certificate) {
                 verify_server_cert_signed_by_trust_anchor(
                     &parsed,
-                    roots,
+                    &trust.authorities.roots,
                     intermediates,
                     now,
                     self.algorithms.all,
@@ -245,6 +244,7 @@ pub(super) fn explain(error: &io::Error) -> Option<(&'static str, String)> {
 
 #[cfg(test)]
 mod tests {
+    use ::quorate_tests::authority::Authority;
     use quorate_net::tls::pem;
 
     use super::*;
@@ -261,9 +261,10 @@ wfyRLDAKBggqhkjOPQQDAgNHADBEAiAhd5yrmRXPhWsUP4/5sQIQyAatVgTKlsOH
 
     #[test]
     fn version_1_certificate_is_refused_with_remedy() {
-        let authority = ::quorate_tests::authority::Authority::default().pem();
-        let authority = Authorities::read(&authority[..].into(), "").unwrap();
-        let verifier = Verifier::new(&TlsConfig::new("", ""), Some(&authority)).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, Authority::default().pem()).unwrap();
+        let audit = &mut CertificateAudit::default();
+        let verifier = Verifier::read(&TlsConfig::new("", ""), Some(file.path()), audit).unwrap();
         let certificate = &pem::certificates(CERTIFICATE, "").unwrap()[0];
         let error = verifier
             .verify_client_cert(certificate, &[], UnixTime::now())
