@@ -26,13 +26,6 @@ pub type Reader = Box<dyn AsyncRead + Send + Unpin>;
 /// The write half of a [`Socket`].
 pub type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
-impl Socket {
-    /// Returns the underlying TCP stream.
-    pub fn tcp(&self) -> &TcpStream {
-        self.get_ref()
-    }
-}
-
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
     /// Returns the underlying stream.
     pub fn get_ref(&self) -> &S {
@@ -53,6 +46,16 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
             },
             #[cfg(feature = "tls")]
             Self::Tls(stream) => boxed(split(stream)),
+        }
+    }
+}
+
+impl From<Socket<Self>> for ByteStream {
+    fn from(socket: Socket<Self>) -> Self {
+        match socket {
+            Socket::Plain(stream) => stream,
+            #[cfg(feature = "tls")]
+            Socket::Tls(stream) => Self::new(*stream),
         }
     }
 }

@@ -34,8 +34,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
 use quorate_consensus_api::OptionError;
-use quorate_net::ByteStream;
+use quorate_net::http::{Closing, serve_port};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit};
+use quorate_net::{ByteStream, Socket};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -218,15 +219,17 @@ impl Server {
                 .add_health_check(move |findings| tls.check_health(findings))
         });
         let limit = ConnectionLimit::Total(self.member.budgets().connections_max);
-        let mut port = AcceptLoop::new("the client port", incoming, limit);
-        let serve = |stream, _| handle_connection(stream, self.clone(), protocols, tls.clone());
-        tokio::select! {
-            () = stopped(self.member.availability()) => {}
-            () = port.run(serve) => {}
-            () = reload_periodically(tls.as_ref()) => {}
-        }
+        let port = AcceptLoop::new("the client port", incoming, limit);
+        let serve =
+            |stream, _, closing| serve(stream, self.clone(), protocols, tls.clone(), closing);
+        let stop = async {
+            tokio::select! {
+                () = stopped(self.member.availability()) => {}
+                () = reload_periodically(tls.as_ref()) => {}
+            }
+        };
         // Each connection ends by itself, once it has sent its pending responses.
-        port.drain().await;
+        serve_port(port, serve, stop, Duration::MAX).await;
     }
 }
 
@@ -251,39 +254,30 @@ async fn promote_periodically(member: MemberHandle) {
     }
 }
 
-/// Performs the TLS handshake if the port uses TLS, and serves the connection.
-async fn handle_connection(
+/// Runs the TLS handshake if the port uses TLS, and serves the connection until the client
+/// disconnects or the port closes.
+async fn serve(
     stream: ByteStream,
     server: Server,
     protocols: Protocols,
     tls: Option<Tls>,
+    mut closing: Closing,
 ) {
     if let Some(tcp) = stream.as_tcp() {
         // HTTP/1 has no pings, so only TCP detects that the client of an idle stream has vanished.
         let _ = SockRef::from(tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE));
     }
-    let Some(tls) = tls else {
-        return serve(stream, server, protocols, false, None).await;
+    let socket = match &tls {
+        Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+            Ok(Ok(socket)) => socket,
+            Ok(Err(_)) | Err(_) => return,
+        },
+        None => Socket::Plain(stream),
     };
-    let Ok(Some(accepted)) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await else {
-        return;
-    };
-    let (stream, is_encrypted, user) = match accepted {
-        tls::Accepted::Plain(stream) => (stream, false, None),
-        tls::Accepted::Encrypted { stream, user } => (stream, true, user.map(Arc::from)),
-    };
-    serve(stream, server, protocols, is_encrypted, user).await;
-}
-
-/// Serves a connection until the client disconnects or the node stops. `user` is the user named in
-/// the client certificate.
-async fn serve(
-    stream: ByteStream,
-    server: Server,
-    protocols: Protocols,
-    is_encrypted: bool,
-    user: Option<Arc<str>>,
-) {
+    let is_encrypted = matches!(socket, Socket::Tls(_));
+    let user = tls.and_then(|tls| tls.user(&socket)).map(Arc::from);
+    let stream = ByteStream::from(socket);
+    // The same port serves HTTP/2, so the HTTP/1 server of `quorate_net` does not fit.
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -302,7 +296,6 @@ async fn serve(
     // This limit counts over the life of a connection, and late messages of cancelled calls count
     // too.
     http2.max_local_error_reset_streams(None);
-    let stopped = stopped(server.member.availability());
     let stream = server.member.grpc_metrics().count_traffic(stream);
     let limiter = ResponseLimiter::new(server.member.budgets());
     let service = service_fn(move |request| {
@@ -320,7 +313,7 @@ async fn serve(
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
     let ended = tokio::select! {
         ended = buffered.drive(connection.as_mut()) => ended,
-        () = stopped => {
+        () = closing.wait() => {
             connection.as_mut().graceful_shutdown();
             timeout(DRAIN_TIMEOUT, buffered.drive(connection)).await.unwrap_or(Ok(()))
         }

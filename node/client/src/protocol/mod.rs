@@ -1,5 +1,4 @@
-//! The client protocol: messages, their wire format, and the socket and TLS support that both sides
-//! use.
+//! The client protocol: the messages, their wire format, and the socket options of both sides.
 
 pub(crate) mod admin_call;
 pub(crate) mod archive;
@@ -11,8 +10,6 @@ pub(crate) mod keepalive;
 pub(crate) mod message;
 pub(crate) mod no_group;
 pub(crate) mod permission;
-#[cfg(feature = "tls")]
-pub(crate) mod reloadable;
 mod stall;
 pub(crate) mod status;
 pub(crate) mod stream;
