@@ -1,7 +1,4 @@
 //! [`AnyLog`]: a log without its type, so that the driver is compiled once for all storages.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. A *host* is a process that
-//! runs replicas of many consensus *groups*.
 
 use std::any::Any;
 use std::ops::Range;

@@ -1,6 +1,4 @@
 //! [`LocalNetwork`]: a transport between nodes in one process.
-//!
-//! A *lane* is a priority class of the transport: control, data or bulk.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

@@ -1,7 +1,4 @@
 //! [`MemoryLog`]: a log in memory, for tests, examples and clusters in one process.
-//!
-//! A *store* is a node's disk, identified by a random ID. A snapshot's *mark* names its last entry,
-//! and the membership as of that entry.
 
 use std::collections::VecDeque;
 use std::ops::Range;

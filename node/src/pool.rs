@@ -1,7 +1,4 @@
 //! [`Pool`]: a thread pool for blocking work. The groups of a host share their pools.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *state on disk* is a
-//! state machine that keeps its state in a database.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, Weak};

@@ -2,8 +2,6 @@
 //!
 //! On a host with many groups, a replica's state has left the cache between two polls. A poll would
 //! miss its cache lines one after another. Prefetches overlap these misses.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::ptr;
 

@@ -1,7 +1,5 @@
 //! [`SharedMemoryLog`]: the logs of a host's groups in memory, for tests, examples and clusters in
 //! one process.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::collections::BTreeMap;
 use std::future::ready;

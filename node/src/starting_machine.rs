@@ -1,7 +1,4 @@
 //! [`StartingMachine`]: the state machine of a starting node, without its type.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it. A *deferred replay*
-//! applies the entries of a recovered cluster at the node's first start.
 
 use quorate_consensus_api::{Failure, Membership, StateMachine};
 use quorate_replica::Applier;

@@ -1,6 +1,4 @@
 //! [`DriverTimer`]: the single timer of a driver or of a host's task.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O.
 
 use std::task::Waker;
 

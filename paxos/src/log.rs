@@ -1,6 +1,5 @@
 //! [`Ballots`]: the log queries of the Paxos engines. A slot holds the value last accepted in it,
-//! and the entry's generation is the ballot of that acceptance. The log may have holes. A *run* is
-//! a range of consecutive slots with the same ballot.
+//! and the entry's generation is the ballot of that acceptance. The log may have holes.
 
 use quorate_consensus_api::{
     Effects, Entry, EntryKind, Generation, Index, Membership, Op, Run, Time, WriteSeq,

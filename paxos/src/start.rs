@@ -1,6 +1,4 @@
 //! Recovery code that both engines share: the acceptor's promise and the commit index.
-//!
-//! The *watermark* is the commit index that was written to disk.
 
 use quorate_consensus_api::{Index, LogSummary, NodeId, StartError};
 

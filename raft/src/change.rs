@@ -14,8 +14,6 @@
 //! Every change of voters uses a joint membership, even if a single voter changes, because the
 //! shortcut of section 4.1 has a known pitfall (raft-dev, "bug in single-server membership
 //! changes", 2015).
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use quorate_consensus_api::{
     Effects, Membership, MembershipError, NodeId, ProposalId, Refusal, StoreId,

@@ -1,7 +1,5 @@
 //! Leader election: timeouts, pre-vote, voting, and becoming leader (thesis, sections 3.4, 3.6.1,
 //! 4.2.3, 9.6).
-//!
-//! A *generation* is a term together with its leader.
 
 use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId, WriteSeq};
 use quorate_engine::{HeartbeatTimer, ReadQueue, ReadRound};

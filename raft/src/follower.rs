@@ -1,7 +1,5 @@
 //! The follower's side of replication: the consistency check, conflicts, acknowledgements (thesis,
 //! section 3.5).
-//!
-//! A *generation* is a term together with its leader.
 
 use quorate_consensus_api::{
     After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op,

@@ -1,8 +1,5 @@
 //! Raft's invariants as assertions: on a single state, on a step, and on a whole cluster. They
 //! include the five safety properties of the thesis' figure 3.2.
-//!
-//! A *generation* is a term together with its leader. The *watermark* is the commit index that was
-//! written to disk.
 
 use quorate_consensus_api::{Engine, Generation, Index, Invariants, Membership, NodeId};
 use quorate_engine::{ReadQueue, TrackedLog};

@@ -1,7 +1,4 @@
 //! [`RaftLog`]: the Raft-specific operations on a [`TrackedLog`].
-//!
-//! A *generation* is a term together with its leader. A *run* is a range of consecutive entries
-//! with the same generation.
 
 use quorate_consensus_api::{Effects, Entry, Generation, Index, Op, Run, Time};
 use quorate_engine::TrackedLog;

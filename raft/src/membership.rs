@@ -1,7 +1,4 @@
 //! The active membership, and its consequences for campaigning and for the leader's peers.
-//!
-//! A *generation* is a term together with its leader. A *store* is a node's disk, identified by a
-//! random ID.
 
 use std::cmp::Reverse;
 

@@ -1,7 +1,4 @@
 //! [`Message`]: the messages between members, and their encoding.
-//!
-//! A *generation* is a term together with its leader. A *read round* is a number that followers
-//! echo to confirm the leadership for pending reads.
 
 use std::fmt;
 

@@ -1,8 +1,4 @@
 //! [`Peer`]: the leader's replication progress and flow control for another member.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *host heartbeat* is a message between
-//! two hosts (processes with many consensus groups) that replaces the heartbeats of their idle, or
-//! *quiescent*, groups.
 
 use quorate_consensus_api::{FlowLimits, Index, NodeId, PeerProgress, StoreId, Time, UnhashedTime};
 use quorate_engine::{ReadRound, Window};

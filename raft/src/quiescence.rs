@@ -2,9 +2,6 @@
 //!
 //! A host heartbeat only renews contact, which delays elections and check-quorum. A lease still
 //! depends only on the responses to the group's own heartbeats.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *host
-//! heartbeat* is one message between two hosts that stands for all their idle groups.
 
 use quorate_consensus_api::{NodeId, Time, UnhashedTime};
 use quorate_mutation::mutated;

@@ -1,8 +1,4 @@
 //! [`Raft`]: the engine's state, and the dispatch of events and messages to their handlers.
-//!
-//! A *generation* is a term together with its leader. A *host heartbeat* is a message between two
-//! hosts (processes with many consensus groups) that replaces the heartbeats of their idle, or
-//! *quiescent*, groups.
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;

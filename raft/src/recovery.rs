@@ -1,7 +1,4 @@
 //! Startup: validates the recovered log and creates the engine from it.
-//!
-//! A *generation* is a term together with its leader. The *watermark* is the commit index that was
-//! written to disk.
 
 use quorate_consensus_api::{LogSummary, NodeId, Setup, StartError};
 use quorate_engine::{ElectionTimers, LeadershipTransfer, MembershipChange, TrackedLog};

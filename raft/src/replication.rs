@@ -1,8 +1,5 @@
 //! The leader's side of replication: proposals, appends, heartbeats, acknowledgements and the
 //! commit rule (thesis, sections 3.5, 3.6.2 and 10.2).
-//!
-//! A *generation* is a term together with its leader. A *read round* is a number that followers
-//! echo to confirm the leadership for pending reads.
 
 use quorate_consensus_api::{
     After, Effects, Entry, EntryKind, EntryRange, Generation, Index, NodeId, Outcome, Refusal,

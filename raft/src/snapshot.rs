@@ -1,7 +1,5 @@
 //! Installing a snapshot from the leader (thesis, chapter 5). The engine decides which member needs
 //! a snapshot, and the node transfers it.
-//!
-//! A snapshot's *mark* is the index, term and membership of the last entry that it covers.
 
 use quorate_consensus_api::{After, Effects, Index, NodeId, Op, SnapshotMark};
 use quorate_engine::ReadRound;

@@ -1,6 +1,4 @@
 //! [`DatabaseCopy`]: copies the directory of a state on disk, without opening its database.
-//!
-//! A *survivor* is a stopped node whose data remains after the loss of a majority.
 
 use std::ffi::OsString;
 use std::fs::File;

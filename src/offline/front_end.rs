@@ -2,9 +2,6 @@
 //!
 //! An error here is a complete message for the operator. It may name the flags `--cluster` and
 //! `--initial-members`, which have the same meaning in every program that has them.
-//!
-//! A *survivor* is a stopped node whose data remains after the loss of a majority. A *store ID*
-//! is the random number that identifies a log, and so its disk.
 
 use std::path::Path;
 

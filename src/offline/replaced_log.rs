@@ -1,6 +1,4 @@
 //! [`ReplacedLog`]: an empty log in place of the log of one group of a stopped host.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};

@@ -1,7 +1,5 @@
 //! [`Survivor`]: the data directory of a stopped node, from which a new cluster is bootstrapped
 //! after the loss of a majority.
-//!
-//! A *store ID* is the random number that identifies a log, and so its disk.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,4 @@
 //! [`Damage`]: the damaged files of an open log, which the scrub and the readers find.
-//!
-//! The *scrub* reads the log's files in the background to find damage. A *host* is a process that
-//! runs replicas of many *groups*, each with its own log.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

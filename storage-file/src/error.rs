@@ -1,6 +1,4 @@
 //! [`ReadError`]: why a log cannot be read, with the facts on which the recovery modes decide.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::path::PathBuf;
 

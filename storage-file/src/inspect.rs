@@ -2,10 +2,6 @@
 //!
 //! No file is changed or opened for writing. If a node has ever run in the directory, no node can
 //! start there during the inspection.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. An entry is
-//! *live* until it is truncated, overwritten or compacted. A *store* is a node's disk, identified
-//! by a random ID.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,4 @@
 //! [`FileLog`]: the [`LogStorage`] of a single group.
-//!
-//! The *scrub* reads the log's files in the background to find damage. A *host* is a process that
-//! runs replicas of many *groups*, each with its own log.
 
 use std::fmt;
 use std::io;

@@ -3,9 +3,6 @@
 //! Reads use the in-memory index and run on a separate thread, so that they block neither the
 //! runtime nor the writer thread. One thread serves all readers of a log: a node normally reads
 //! from its entry cache, and reads the log only after a restart or for a lagging peer.
-//!
-//! An *extent* is a range of a segment file with consecutive entries. An entry is *live* until it
-//! is truncated, overwritten or compacted.
 
 use std::fmt;
 use std::io;

@@ -1,8 +1,5 @@
 //! State shared by the writer, the readers and the task that polls the log: the index, and the
 //! durability progress.
-//!
-//! A segment's *seed* is the initial value of its checksums, derived from its random salt. A *host*
-//! is a process that runs replicas of many *groups*, each with its own log.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};

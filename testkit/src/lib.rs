@@ -37,6 +37,18 @@
 //! steps. Both simulators can shrink a failing plan ([`simulator::shrink`], [`groups::shrink`]) and
 //! record a run ([`simulator::Run::recording`], [`groups::run_recorded`]). See
 //! `docs/dev/testing.md` for the procedure.
+//!
+//! # Terms
+//!
+//! Each other term is defined on its type, or in `docs/concepts.md`.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | campaign | a series of runs with different seeds |
+//! | coverage mark | a named counter of one kind of event |
+//! | recovery phase | the last part of a run, in which no faults are injected |
+//! | bare engine | the consensus protocol alone, without a node around it |
+//! | hole | a missing entry below the last entry of a log, as in Paxos |
 
 pub mod checkers;
 mod cluster;

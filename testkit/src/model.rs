@@ -1,8 +1,5 @@
 //! [`Model`]: a reference model of a log. It shares no code with the storages or with
 //! [`LogSummary`], which are compared with it.
-//!
-//! A snapshot's *mark* is its last index, with the term and the membership at that index. The
-//! *watermark* is a stored hint of the commit index.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

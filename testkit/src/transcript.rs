@@ -39,8 +39,6 @@
 //! | `expect log 2 1 1 3`, `expect disk 2 1 1` | asserts the rounds of the entries in node 2's log; of its durable entries |
 //! | `expect packets 1 3 1` | asserts the number of packets in flight from node 1 to node 3 |
 //! | `expect progress 1 3 11 15` | asserts that node 1 has match index 11 and next index 15 for node 3 |
-//!
-//! A *round* is the number of a term or a ballot.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,7 +1,5 @@
 //! [`DurableState`]: a lower bound on what a member has persisted, used to detect a rolled-back
 //! disk.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
 use crate::{Generation, Index};
 

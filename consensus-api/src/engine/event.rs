@@ -1,7 +1,4 @@
 //! [`Event`] and [`Effects`]: the input and output of an engine.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot. A *store* is a node's disk,
-//! identified by a random ID. An *incarnation* is one run of a node's process.
 
 use bytes::Bytes;
 

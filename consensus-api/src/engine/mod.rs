@@ -1,9 +1,5 @@
 //! The [`Engine`] trait, a consensus protocol as a pure state machine, and the types that configure
 //! and describe an engine.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot. A *host heartbeat* is a
-//! message between two hosts (processes with many consensus groups) that replaces the heartbeats of
-//! their idle, or *quiescent*, groups.
 
 pub(crate) mod durable_state;
 pub(crate) mod event;

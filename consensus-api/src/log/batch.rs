@@ -1,6 +1,4 @@
 //! [`Batch`]: the changes that are written to the log together, and how two batches are merged.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -12,7 +10,8 @@ use crate::{Entry, Generation, Index, Membership};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct WriteSeq(pub u64);
 
-/// The log prefix that a snapshot covers: up to and including `index`.
+/// A snapshot's *mark*: the last entry that the snapshot covers, and the membership as of that
+/// entry.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct SnapshotMark {
     /// The last index that the snapshot covers: the last *applied* index, not the last index of the

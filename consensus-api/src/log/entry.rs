@@ -1,8 +1,5 @@
 //! [`Entry`]: the unit of the log. An entry is a batch of commands that are committed together or
 //! not at all.
-//!
-//! An *incarnation* is one run of a node's process. A *generation* is a Raft term with its leader,
-//! or a Paxos ballot.
 
 use std::fmt;
 

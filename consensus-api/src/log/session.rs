@@ -1,6 +1,4 @@
 //! [`SessionId`] and [`SessionOp`]: the header that makes a client's command idempotent.
-//!
-//! *Log time* is the timestamp of an entry, which is equal on all replicas.
 
 use std::fmt;
 

@@ -1,8 +1,5 @@
 //! [`LogSummary`]: the metadata of a log, without payloads. A storage reports a summary at startup;
 //! engines and nodes keep it up to date.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot. A snapshot's *mark* is the
-//! index, term and membership of the last entry that it covers.
 
 use std::ops::Range;
 

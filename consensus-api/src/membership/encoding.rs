@@ -1,6 +1,4 @@
 //! The encoding of a [`Membership`], used in entries, in snapshots and in messages.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

@@ -18,9 +18,6 @@
 //! All numbers are little-endian. The checksum covers the body's length implicitly: a wrong length
 //! moves the end of the checksummed bytes. Consecutive entries can share the common part of their
 //! headers: see [`run`].
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot. An *incarnation* is one run of
-//! a node's process.
 
 use bytes::{Buf, BufMut, Bytes};
 use thiserror::Error;

@@ -1,5 +1,5 @@
-//! The compact encoding of a *run* of consecutive entries: the full record of the first entry, then
-//! a delta record for each further entry.
+//! The compact encoding of a run of consecutive entries: the full record of the first entry, then a
+//! delta record for each further entry.
 //!
 //! ```text
 //!  0  u32  the entry's checksum
@@ -12,8 +12,6 @@
 //!
 //! Delta records keep small entries small, in the log and on the wire. The enclosing format must
 //! store the number of entries and the length of the run.
-//!
-//! *Log time* is the timestamp of an entry, which is equal on all replicas.
 
 mod check;
 

@@ -1,7 +1,5 @@
 //! [`Database`]: the interface between a node and a state on disk. Services implement
 //! `DiskStateMachine` of `quorate-node` instead.
-//!
-//! The *agreed version* is the lowest state machine version that any member runs.
 
 use std::error::Error;
 use std::io::Read;

@@ -1,7 +1,4 @@
 //! The [`GroupStorage`] trait, which stores the logs of many consensus groups.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *store* is a
-//! node's disk, identified by a random ID.
 
 use std::pin::Pin;
 use std::task::Context;

@@ -1,6 +1,4 @@
 //! The [`LogStorage`] and [`LogReader`] traits, which write and read a node's durable log.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::ops::Range;
 use std::task::{Context, Poll};

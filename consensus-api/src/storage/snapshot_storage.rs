@@ -1,8 +1,5 @@
 //! The [`SnapshotStorage`] trait. Snapshots are written and read in chunks, and are never held in
 //! memory as a whole.
-//!
-//! A snapshot's *mark* is the index, term and membership of the last entry that it covers. A
-//! *store* is a node's disk, identified by a random ID.
 
 use async_trait::async_trait;
 use bytes::Bytes;

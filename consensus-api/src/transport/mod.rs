@@ -1,6 +1,4 @@
 //! The [`Transport`] trait, which sends frames between members, and its events and errors.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 pub(crate) mod address;
 

@@ -1,7 +1,4 @@
 //! [`Command`]: the replicated commands of the store, and their responses.
-//!
-//! *Log time* is the timestamp of a log entry, which is equal on all members. The *lease clock* is
-//! the replicated clock by which leases expire.
 
 use serde::{Deserialize, Serialize};
 

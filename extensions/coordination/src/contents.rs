@@ -3,8 +3,6 @@
 //! A *pair* is a [`KeyValue`]. A compaction makes old revisions unreadable at once, and later
 //! commands *reclaim* their memory. An *accounted size* includes a fixed overhead for each record,
 //! and is equal on all replicas.
-//!
-//! The *history* holds the events of past revisions until they are compacted.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::ControlFlow::{self, Break, Continue};

@@ -1,7 +1,4 @@
 //! [`Coordination`]: the client API of the store on a running node.
-//!
-//! The *lease clock* is the replicated clock by which leases expire. The *history* holds the events
-//! of past revisions until they are compacted.
 
 use std::sync::Arc;
 use std::time::Duration;

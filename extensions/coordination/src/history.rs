@@ -9,6 +9,8 @@ use crate::revision::Revision;
 
 /// The events of consecutive revisions. Cloning is cheap.
 ///
+/// The store keeps the events of past revisions until they are compacted.
+///
 /// Every revision has events, so a vector can be indexed by revision. A map would take three times
 /// the memory.
 #[derive(Clone, Default, Debug)]

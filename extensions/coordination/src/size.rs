@@ -4,8 +4,6 @@
 //! The overheads approximate the allocations of a 64-bit build. They are constants, and not
 //! measured at run time, because replicas decide by the size whether to accept a write. **Replicas
 //! with different constants diverge**, so a change needs a new state machine version.
-//!
-//! The *history* holds the events of past revisions until they are compacted.
 
 use crate::command::Command;
 use crate::event::Event;

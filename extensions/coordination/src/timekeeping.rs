@@ -10,10 +10,6 @@
 //!   snapshot.
 //!
 //! The store's timer only ends the leases that have already expired by the lease clock.
-//!
-//! The *lease clock* is the replicated clock by which leases expire. *Log time* is the timestamp of
-//! a log entry, which is equal on all replicas. The *history* holds the events of past revisions
-//! until they are compacted.
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
 //! Name resolution for seeds, and detection of this machine's advertised address.
-//!
-//! A *seed* is a configured address or DNS name at which machines look for each other.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

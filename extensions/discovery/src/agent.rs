@@ -1,9 +1,7 @@
 //! [`Agent`]: the discovery protocol of a single machine: seed probing, bootstrap, joining and
 //! gossip. The agent does no I/O, so the simulation runs the same code.
 //!
-//! A *machine* is a process with a data directory, which may not have a node ID yet. A *seed* is a
-//! configured address or DNS name at which machines look for each other. Times are durations since
-//! the agent's start.
+//! Times are durations since the agent's start.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

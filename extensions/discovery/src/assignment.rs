@@ -1,6 +1,4 @@
 //! [`Assignment`]: the node ID and peers that discovery assigns to a machine.
-//!
-//! A *machine* is a process with a data directory, which may not have a node ID yet.
 
 use quorate_consensus_api::NodeId;
 

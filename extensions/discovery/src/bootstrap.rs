@@ -5,9 +5,6 @@
 //! only on the votes, which each machine saves before sending. A quorum is any `expected` machines
 //! that include the machines at a majority of the seeds. Any two quorums therefore intersect,
 //! regardless of how many machines are started.
-//!
-//! A *machine* is a process with a data directory, which may not have a node ID yet. A *seed* is a
-//! configured address or DNS name at which machines look for each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! [`Datagram`]: the UDP messages between machines, and [`Cipher`], which encrypts them.
-//!
-//! A *seed* is a configured address or DNS name at which machines look for each other. A *record*
-//! is the state that a machine publishes about itself through gossip.
 
 use std::net::SocketAddr;
 

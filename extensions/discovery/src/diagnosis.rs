@@ -1,9 +1,7 @@
 //! The lasting faults that gossip shows, as conditions of the health model, and the explanation of
 //! a machine's wait.
 //!
-//! A *seed* is a configured address or DNS name at which machines look for each other. The *agent*
-//! runs this machine's discovery protocol. A *gossip ID* tells apart clusters of the same name in
-//! gossip.
+//! A *gossip ID* tells apart clusters of the same name in gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

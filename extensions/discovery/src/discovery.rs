@@ -1,7 +1,4 @@
 //! [`Discovery`]: the public API.
-//!
-//! A *machine* is a process with a data directory, which may not have a node ID yet. A *standby* is
-//! a learner that has caught up, and so can take the vote of a voter.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,4 @@
 //! [`Driver`]: runs the [`Agent`] with a UDP socket, the state file and a clock.
-//!
-//! The *agent* is the discovery protocol without I/O. A *seed* is a configured address or DNS name
-//! at which machines look for each other. The *autopilot* chooses the leader's membership changes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -7,9 +7,8 @@
 //! records. While nothing changes, the traffic per machine is independent of the number of
 //! machines.
 //!
-//! A machine's *profile* holds its settings, and is sent directly instead of being relayed. A
-//! *clone* is a second process that runs on a copy of a machine's data, and so has the same machine
-//! ID.
+//! A machine's profile holds its settings, and is sent directly instead of being relayed. A *clone*
+//! is a second process that runs on a copy of a machine's data, and so has the same machine ID.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

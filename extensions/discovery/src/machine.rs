@@ -1,6 +1,4 @@
 //! [`MachineId`] and [`Machine`]: the machines that gossip reports.
-//!
-//! A *machine* is a process with a data directory, which may not have a node ID yet.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -31,6 +29,8 @@ impl fmt::Debug for MachineId {
 
 /// The state of a machine according to gossip. Only a hint: the state may be stale, and the log
 /// decides the membership.
+///
+/// A *machine* is a process with a data directory, which may not have a node ID yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Machine {

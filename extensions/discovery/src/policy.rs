@@ -1,6 +1,4 @@
 //! [`Policy`]: the settings by which a machine manages the membership.
-//!
-//! The *autopilot* chooses the leader's membership changes.
 
 use std::time::Duration;
 

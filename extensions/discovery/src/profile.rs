@@ -3,9 +3,7 @@
 //! A profile is not part of the machine's record. Each machine sends its profile directly, on request
 //! and whenever the profile changes.
 //!
-//! A *record* is the state that a machine publishes about itself through gossip. A *standby* is a
-//! learner that has caught up, and so can take the vote of a voter. An *adopted* cluster is one
-//! that discovery has not bootstrapped, such as a restored cluster.
+//! An *adopted* cluster is one that discovery has not bootstrapped, such as a restored cluster.
 
 use std::sync::Arc;
 

@@ -1,12 +1,12 @@
 //! [`Seeds`]: the configured seed addresses, and the machine found at each address.
-//!
-//! A *seed* is a configured address or DNS name at which machines look for each other.
 
 use std::net::SocketAddr;
 
 use crate::machine::MachineId;
 
 /// The resolved addresses of each seed, by the seed's position in the configured list.
+///
+/// A *seed* is a configured address or DNS name at which machines look for each other.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Seeds(Vec<Vec<SeedAddress>>);
 

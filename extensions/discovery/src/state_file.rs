@@ -1,6 +1,6 @@
 //! [`StateFile`]: stores a machine's persistent state in the file `discovery`, next to the log.
 //!
-//! An *adopted* log is one that discovery has not assigned, such as a restored log.
+//! An adopted log is one that discovery has not assigned, such as a restored log.
 
 use std::fs;
 use std::io::{self, ErrorKind};

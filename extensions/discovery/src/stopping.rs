@@ -1,6 +1,4 @@
 //! The decision of a stopping machine whether to wait for the leader.
-//!
-//! A *standby* is a learner that has caught up, and so can take the vote of a voter.
 
 use quorate_consensus_api::{NodeId, Role};
 use quorate_node::Status;

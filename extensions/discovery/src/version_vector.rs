@@ -1,7 +1,5 @@
 //! [`VersionVector`]: the known record version of each machine. *Patterns of Distributed Systems*,
 //! "Version Vector".
-//!
-//! A *record* is the state that a machine publishes about itself through gossip.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -1,8 +1,4 @@
 //! Calls of exports and imports to any replica of a group, with retries.
-//!
-//! An *export* is an image that a host keeps while a backup reads it. An *import* loads a
-//! partition's state from a backup. The *map* is the replicated record of each partition's keys and
-//! hosts.
 
 use std::sync::Arc;
 

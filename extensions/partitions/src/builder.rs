@@ -1,8 +1,5 @@
 //! [`PartitionsBuilder`]: configures the initial layout of a cluster, and starts the partitions of
 //! one host.
-//!
-//! A *host* is a process that runs replicas of many consensus groups. The *map*, the state of group
-//! 0, records each partition's keys and hosts.
 
 use std::collections::BTreeSet;
 use std::fmt;

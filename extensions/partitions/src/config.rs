@@ -1,9 +1,5 @@
 //! [`PartitionsConfig`] and [`PlannerConfig`]: the options of one host's partitions, each with its
 //! default and its range.
-//!
-//! A *host* is a process that runs replicas of many consensus groups. The *map* is the replicated
-//! record of each partition's keys and hosts. The *planner* balances leaders and replicas, and
-//! splits ranges, in periodic *rounds*.
 
 use std::time::Duration;
 
@@ -57,6 +53,8 @@ impl PartitionsConfig {
 options! {
     /// The options of the planner. The planner runs on the leader of the map with the options of
     /// that host, so use the same values on all hosts.
+    ///
+    /// The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*.
     ///
     /// ```
     /// use quorate_partitions::{PartitionsConfig, PlannerConfig};

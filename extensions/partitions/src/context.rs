@@ -1,9 +1,5 @@
 //! [`HostContext`]: the state that the router, server, replica manager and reconciler of one host
 //! share.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. The *epoch* of the map
-//! rises with each change. Each recovery of the map from a lost quorum begins a new *generation* of
-//! the map. The *reconciler* is the task that executes the splits and moves in the map.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

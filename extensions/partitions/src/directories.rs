@@ -6,9 +6,6 @@
 //! orphan-<id>-<n>/        a state directory whose log was lost; the operator may delete it
 //! tmp/                    exports in progress; emptied at startup
 //! ```
-//!
-//! A *host* is a process that runs replicas of many consensus groups. A *page* is a command that
-//! inserts some consecutive keys into a database.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};

@@ -1,6 +1,4 @@
 //! [`DiskPartition`]: a partition whose state is in an embedded database.
-//!
-//! A *span* is a partition's key range or hash slot.
 
 use quorate_node::{DiskError, DiskQueryable, OnDisk};
 

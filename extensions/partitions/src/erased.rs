@@ -2,9 +2,6 @@
 //!
 //! The tasks of a host reach the user's types only through this module, so they are compiled once,
 //! in this crate. A service compiles its shard, and the routing of its own commands and queries.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *step* is
-//! an internal command of a split or an import.
 
 use std::any::{Any, type_name};
 use std::marker::PhantomData;

@@ -1,6 +1,4 @@
 //! [`Error`]: the errors of requests, and whether a request may have taken effect.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts.
 
 use quorate_consensus_api::PayloadError;
 use quorate_consensus_api::internal::{Explain, Explanation};

@@ -4,10 +4,6 @@
 //! The image states the keys that the group served at that read, and the next export begins where
 //! those keys end. Ranges never merge, so some group always begins there. If a split has sealed
 //! those keys, the export waits until the new group serves them.
-//!
-//! An *image* is a partition's state at one point of its log. A *span* is a partition's key range
-//! or hash slot. A split *seals* the keys that move (the *half*): the old group keeps them, but
-//! stops serving them.
 
 use std::sync::Arc;
 
@@ -28,6 +24,8 @@ use crate::shard::transfer::chunk_capacity;
 use crate::span::Span;
 
 /// An export in progress. Any host can read it.
+///
+/// An *export* is an image that a host keeps while a backup reads it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Export {
     pub(crate) image: Image,

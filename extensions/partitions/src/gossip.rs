@@ -4,10 +4,6 @@
 //!   has declared lost thereby learns that its groups were replaced.
 //! * A running host keeps asking for a map of a later generation, which its replica of group 0
 //!   cannot receive.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. The *epoch* of the map
-//! rises with each change. Each recovery of the map from a lost quorum begins a new *generation* of
-//! the map.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

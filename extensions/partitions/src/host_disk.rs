@@ -1,6 +1,4 @@
 //! [`HostDisk`]: the disk space of a host's partitions on disk.
-//!
-//! A *host* is a process that runs replicas of many consensus groups.
 
 use std::fs;
 use std::io;

@@ -1,8 +1,5 @@
 //! [`Image`]: the description of a partition's state at one position of its log, as a backup stores
 //! it. [`Exports`] keeps the chunks of the images that are being read from this host.
-//!
-//! A *span* is a partition's key range or hash slot. An *export* is an image that a host keeps
-//! while a backup reads it. An *incarnation* is one run of a host's partitions.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +22,8 @@ const EXPORTS_MAX: usize = 4;
 /// Time without a read after which an export is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The description of an image. Backups and logs store this struct.
+/// The description of an *image*: a partition's state at one position of its log. Backups and logs
+/// store this struct.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Image {
     /// The keys that the image covers.

@@ -1,6 +1,4 @@
 //! [`Impediment`]: a reason why a partition with a leader refuses requests.
-//!
-//! A *hold* is a lease that keeps a timestamp readable.
 
 use quorate_consensus_api::NodeId;
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,6 @@
 //!
 //! The partition serves nothing from `begin` until `open` or [`abort`]. `id` identifies the backup.
 //! Each call is idempotent, and is retried until `request_deadline`.
-//!
-//! An *image* is a partition's state at one point of its log. A *span* is a partition's key range
-//! or hash slot. A *fenced* partition serves nothing during an import.
 
 use std::sync::Arc;
 

@@ -1,8 +1,5 @@
 //! [`Launch`]: starts the tasks of one host's partitions. It is not generic, so the tasks are
 //! compiled in this crate.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *host* is a process
-//! that runs replicas of many consensus groups.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock};

@@ -1,9 +1,6 @@
 //! One state over many consensus groups: each key belongs to a partition, and each partition is a
 //! group on some of the hosts.
 //!
-//! A *host* is a process that runs replicas of many consensus groups. The *map* is the replicated
-//! record of each partition's keys and hosts.
-//!
 //! Implement [`Partition`] for a state machine, and open [`Partitions`] on every host.
 //! `docs/partitions.md` has an example and the limits, and `docs/partitions-operations.md` has the
 //! procedures for operators.
@@ -36,6 +33,20 @@
 //!   is not executed again, even after a restart.
 //! * **Recorded first.** A split or a move is in the map before its first step, and any host may
 //!   repeat any step.
+//!
+//! # Terms
+//!
+//! Each other term is defined on its type, or in `docs/concepts.md`.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | step | an internal command of a split or an import |
+//! | cut | a key at which one range ends and the next begins |
+//! | plain partitions | partitions that hold no transactional table |
+//! | import | the loading of a partition's state from a backup |
+//! | fenced | serving nothing, and not splitting, during an import |
+//! | frozen group | a group that has lost its quorum; its survivors are its remaining replicas |
+//! | inventory | the logs and keys of the replicas on all live hosts, as a recovery lists them |
 
 mod admin;
 mod any_replica;

@@ -1,13 +1,9 @@
 //! [`MapManager`]: runs this host's replica of the map, and replaces the replica after a recovery
 //! of the map.
 //!
-//! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on
+//! Each recovery begins a new generation of the map: a new cluster in group 0, with a new log on
 //! every host. The replicas of two generations refuse each other by their cluster IDs. The IDs have
 //! the same [`Lineage`], by which the hosts recognize each other.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. The *epoch* of the map
-//! rises with each change. A *lineage* is the part of the cluster ID that a recovery of the map
-//! keeps.
 
 use std::future::pending;
 use std::pin::pin;

@@ -1,8 +1,5 @@
 //! [`MapReplica`]: this host's replica of group 0, and the state that outlives the replica when a
 //! recovery of the map replaces it.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. Each recovery of the
-//! map from a lost quorum begins a new *generation* of the map.
 
 use std::sync::{Arc, Weak};
 

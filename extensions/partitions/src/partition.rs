@@ -1,6 +1,4 @@
 //! [`Partition`]: a state machine that holds some of the keys.
-//!
-//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use quorate_consensus_api::{LogTime, Queryable};
 

@@ -8,10 +8,6 @@
 //!
 //! A map from another host may start and stop replicas. Only a map from this host's own log removes
 //! data.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *shard* is the state
-//! machine of a partition, which wraps the user's state machine. A *frozen* group has lost its
-//! quorum, and its *survivors* are its remaining replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

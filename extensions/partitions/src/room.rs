@@ -2,8 +2,6 @@
 //!
 //! The keys of a split or an import reach the databases through the log, where no replica can
 //! refuse them. So the sender asks first.
-//!
-//! A *host* is a process that runs replicas of many consensus groups.
 
 use futures::future::join_all;
 use quorate_consensus_api::GroupId;

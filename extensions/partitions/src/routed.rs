@@ -1,7 +1,4 @@
 //! [`Request`]: a command, a query or a step, as the router and the replicas see it.
-//!
-//! A *step* is an internal command of a split or an import. A *span* is a partition's key range or
-//! hash slot.
 
 use bytes::Bytes;
 use quorate_consensus_api::{Index, Payload, PayloadError, Raw, StateMachine};

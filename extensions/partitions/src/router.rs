@@ -2,9 +2,6 @@
 //!
 //! The router tolerates stale maps: a group that does not serve the keys rejects the request
 //! without effect. The router retries only requests that certainly had no effect.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *step* is an internal
-//! command of a split or an import. An *incarnation* is one run of a host's partitions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};

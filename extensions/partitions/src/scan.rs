@@ -1,7 +1,4 @@
 //! [`scan`]: queries the partitions of a key range sequentially, on a host or in a remote client.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
-//! *span* is a partition's key range or hash slot.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
 //! [`Server`]: the task that receives all RPC frames. It delivers responses to pending calls, and
 //! executes the calls of other hosts.
 //!
-//! An *incarnation* is one run of a host's partitions. A *procedure* is an idempotent RPC between
-//! hosts. *Internal calls* are procedures and the commands of quorate's own work.
+//! *Internal calls* are procedures and the commands of quorate's own work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;

@@ -1,7 +1,4 @@
 //! [`Statistics`]: what a host records about itself for the reports of the cluster.
-//!
-//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A host's
-//! *rank* is its preference as a leader, by priority and zone.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -1,6 +1,4 @@
 //! [`AccessSet`]: what one run of a transaction's closure has read and written.
-//!
-//! A *run* is one execution of a transaction's closure.
 
 use bytes::Bytes;
 use quorate_partitions::KeyRange;

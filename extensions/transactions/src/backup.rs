@@ -1,8 +1,5 @@
 //! Backup and restore of a [`Table`]. A backup holds the value of every key at one timestamp, and
 //! no history, locks or outcomes.
-//!
-//! The *history* consists of replaced versions, and *outcomes* are the decisions about
-//! transactions.
 
 use bytes::Bytes;
 use quorate_partitions::backup::{Error, Restored, Summary};

@@ -1,6 +1,4 @@
 //! [`BulkLoad`]: fills an empty table without transactions, for example from a backup.
-//!
-//! The optional *clock-bound wait* delays a response until its timestamp is certainly in the past.
 
 use std::fmt;
 use std::sync::Arc;

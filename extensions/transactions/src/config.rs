@@ -1,9 +1,4 @@
 //! [`TableConfig`]: the options of a table on one host, each with its default and its range.
-//!
-//! The *history* consists of replaced versions, and *outcomes* are the decisions about
-//! transactions. A *hold* is a lease that keeps a timestamp readable. An *alarm* forbids growth of
-//! the data while a host is full. *Log time* is the timestamp of a log entry, which is equal on all
-//! replicas.
 
 use std::time::Duration;
 

@@ -1,7 +1,4 @@
 //! [`Error`]: the errors of transactions and reads.
-//!
-//! A *name* is a transaction's idempotency key. The optional *clock-bound wait* delays a response
-//! until its timestamp is certainly in the past.
 
 use std::fmt;
 

@@ -51,6 +51,21 @@
 //!   validated as if there were no queue.
 //! * **No single clock is trusted.** A timestamp that is too far ahead of log time is rejected,
 //!   unless another partition has accepted it.
+//!
+//! # Terms
+//!
+//! Each other term is defined on its type, or in `docs/concepts.md`.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | run | one execution of a transaction's closure |
+//! | intent | a prepared write |
+//! | closed timestamp | a timestamp at or before which a partition accepts no new write |
+//! | outcome | the record of the decision about a transaction |
+//! | settled commit | a commit that all its partitions have applied |
+//! | sweep | a host's periodic round of lock resolution and garbage collection |
+//! | alarm | a record that forbids growth of the data while a host is full |
+//! | clock-bound wait | the optional delay of a response until its timestamp is certainly in the past |
 
 mod access_set;
 mod backup;

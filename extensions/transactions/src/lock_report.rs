@@ -1,10 +1,5 @@
 //! An operator's view of the locks of a table: [`LockList`], and [`LockPlan`], the dry run of their
 //! resolution.
-//!
-//! A *table* is a transactional key-value store on the partitions. A transaction's *primary*
-//! partition records whether it has committed. The *resolution* of a lock applies or discards the
-//! holder's writes, and releases the lock. A *survivor* is a remaining replica of a partition that
-//! has lost its quorum.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! Key ranges across partitions: [`RangePart`], the keys of a range in one partition, and
 //! [`Cursor`], which visits all parts of a range.
-//!
-//! A *span* is a partition's key range or hash slot.
 
 use std::sync::Mutex;
 

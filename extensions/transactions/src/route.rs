@@ -1,9 +1,5 @@
 //! [`Route`]: the coordinator's interface to the partitions. Tests wrap it to drop, duplicate and
 //! delay commands.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client. The *map* is the
-//! replicated record of each partition's keys and hosts. A *tablet* is the part of a table in one
-//! partition.
 
 use std::sync::Arc;
 

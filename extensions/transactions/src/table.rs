@@ -1,8 +1,4 @@
 //! [`Table`]: the public handle for transactions and reads.
-//!
-//! A transaction's *primary* partition records its decision, the *verdict*. A *name* is a
-//! transaction's idempotency key. The optional *clock-bound wait* delays a response until its
-//! timestamp is certainly in the past.
 
 use std::fmt;
 use std::sync::Arc;

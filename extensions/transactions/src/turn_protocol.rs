@@ -1,11 +1,6 @@
 //! The messages with which a remote table waits for contended keys in the queues of a host. They
 //! are not stored, but the versions of a client and a host may differ: add variants at the end, and
 //! change nothing else.
-//!
-//! A *turn* is the right to write a contended key next. A *run* is one execution of a transaction's
-//! closure.
-//!
-//! An *attempt* is one try to commit a transaction.
 
 use std::time::Duration;
 

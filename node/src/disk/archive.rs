@@ -9,8 +9,6 @@
 //!
 //! Two exports of the same state may differ in their bytes. The checksums also detect a transfer
 //! that continued with another export.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database.
 
 #[cfg(test)]
 mod tests;
@@ -39,6 +37,8 @@ const DIRECTORY: u64 = u64::MAX;
 
 /// The snapshot data of a checkpoint. It states that the database is durable up to the snapshot's
 /// index.
+///
+/// A *checkpoint* is a snapshot that refers to the state machine's database, and holds no copy.
 pub(crate) struct Checkpoint;
 
 impl Snapshot for Checkpoint {

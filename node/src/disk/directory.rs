@@ -12,9 +12,6 @@
 //! A directory gets its final name by a rename, after its files are durable. A database is never
 //! opened under a path that an earlier database had, because a reader of the earlier database may
 //! still be open, and may delete files by name when it closes.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database. The node's *records*,
-//! such as the applied index, are stored in that database.
 
 use std::fs::{self, File, TryLockError};
 use std::io;

@@ -4,8 +4,8 @@
 //! The log provides durability, so the database commits many entries in one transaction, without a
 //! sync. The node's own records, such as the applied index and the client sessions, are part of
 //! that transaction. Before the node compacts its log, it flushes the database and writes a small
-//! *checkpoint* in place of a snapshot. The database is copied only for a new or lagging member,
-//! and for a backup.
+//! checkpoint in place of a snapshot. The database is copied only for a new or lagging member, and
+//! for a backup.
 
 pub(crate) mod archive;
 mod digest;

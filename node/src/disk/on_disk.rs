@@ -1,8 +1,4 @@
 //! [`OnDisk`]: the state machine of a [`DiskStateMachine`].
-//!
-//! The state is in an embedded database. The node's *records*, such as the applied index, are
-//! stored in that database. The *agreed version* is the version that all members support, as the
-//! log records it.
 
 use std::fmt;
 use std::io::{self, Read, Write};

@@ -6,10 +6,6 @@
 //!
 //! No copy may use the disk's reserve. An export is also abandoned while it is read, once other
 //! data has taken the space beside that reserve.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database. A *checkpoint* is a
-//! snapshot that refers to that database, and holds no copy of it. A snapshot's *mark* names the
-//! last entry that it covers, and the membership as of that entry.
 
 use std::io::{self, Write};
 use std::ops::Deref;

@@ -1,9 +1,4 @@
 //! [`Store`]: owns the directory of a state on disk, and replaces the database in it.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database. The node's *records*,
-//! such as the applied index, are stored in that database. A *checkpoint* is a snapshot that refers
-//! to the state machine's database, and holds no copy. The *agreed version* is the version that all
-//! members support, as the log records it.
 
 use std::error::Error;
 use std::io::{self, Read, Write};

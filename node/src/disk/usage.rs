@@ -1,6 +1,4 @@
 //! [`StateFiles`] and [`UsageMonitor`]: the disk space that states on disk take, for health checks.
-//!
-//! A *state on disk* is a state machine that keeps its state in a database.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};

@@ -5,8 +5,6 @@
 //! requests in their channel for as long as each pass of the runtime adds several. No timer is
 //! involved: on an idle runtime a pass takes microseconds, and a pass that adds few requests ends
 //! the wait.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O.
 
 use std::time::Duration;
 

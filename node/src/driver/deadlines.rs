@@ -4,9 +4,6 @@
 //! machine may keep the request much longer. So the driver and the other thread share the request's
 //! ticket, and whichever comes first completes it. The driver also fails these requests when the
 //! node stops.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. A *ticket* holds the
-//! response channel of a pending request.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, Weak};

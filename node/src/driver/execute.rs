@@ -1,8 +1,4 @@
 //! Executes the replica's outputs: log writes, frames, state machine work and responses to clients.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. The *worker* runs the
-//! state machine, on the node's task or on another thread. A *ticket* holds the response channel of
-//! a pending request.
 
 use quorate_consensus_api::{Engine, LogReader, LogStorage, SendError, Time};
 use quorate_replica::Action;

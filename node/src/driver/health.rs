@@ -1,8 +1,5 @@
 //! [`HealthMonitor`]: starts a node's health checks, periodically and on request, and collects the
 //! findings of its parts.
-//!
-//! *Findings* are what the storage, the transport and the service report to a health check. A
-//! *host* is a process that runs replicas of many consensus *groups*.
 
 use std::mem;
 use std::sync::Weak;

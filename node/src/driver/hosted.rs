@@ -1,8 +1,6 @@
 //! The parts of a driver's round that apply only to a group of a host.
 //!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. *Host heartbeats* between the hosts replace the heartbeats of
-//! such groups. *Notices* are the host's requests to a group, such as to stop.
+//! *Notices* are the host's requests to a group, such as to stop.
 
 use quorate_consensus_api::{Engine, Time, TransportEvent};
 

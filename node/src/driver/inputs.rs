@@ -1,8 +1,4 @@
 //! [`Inputs`]: polls all event sources of a driver, and buffers their events for the next round.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. The *worker* runs the
-//! state machine, on the node's task or on another thread. The *budget* limits the bytes of the
-//! requests in flight on a node.
 
 use std::mem;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! Passes the commands of quorate's own work to the replica.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O.
 
 use quorate_consensus_api::{Engine, Time};
 

@@ -2,13 +2,9 @@
 //! of its host's scheduler.
 //!
 //! All changes to a node go through this task (*Patterns of Distributed Systems*, "Singular Update
-//! Queue"). Each *round* collects events, advances the replica, and executes its outputs. Results
+//! Queue"). Each round collects events, advances the replica, and executes its outputs. Results
 //! that are available at once, such as a write to a log in memory, are handled in the same round.
 //! The hot path has no timer: events that arrive during a round are batched into the next round.
-//!
-//! The *worker* runs the state machine, on the node's task or on another thread. A *host* is a
-//! process that runs replicas of many consensus *groups*. A *quiescent* group is idle, and sends no
-//! heartbeats.
 
 mod addresses;
 mod batcher;

@@ -1,14 +1,11 @@
 //! [`ReadQueue`]: the reads that wait for another thread.
 //!
 //! The reads stay in this queue, where the driver can remove them at their deadline. The other
-//! thread gets *turns* in their place, each of which takes the oldest read. The turn of a removed
+//! thread gets [`Turn`]s in their place, each of which takes the oldest read. The turn of a removed
 //! read serves a later read. So the number of turns never exceeds the peak number of pending reads,
 //! which the budget limits.
 //!
 //! A read may run before its own turn, because it gets here only once its read index is applied.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. The *budget* limits the
-//! bytes of the requests in flight on a node.
 
 use std::collections::VecDeque;
 use std::mem;

@@ -1,9 +1,7 @@
 //! Routes the reads that are ready. A barrier completes on the driver, a read of a state on disk
 //! runs on a pool, and the worker runs the rest.
 //!
-//! A *barrier* is a read that only returns the applied index. A *state on disk* is a state machine
-//! that keeps its state in a database. The *worker* runs the state machine, on the node's task or
-//! on another thread.
+//! A *barrier* is a read that only returns the applied index.
 
 use std::path::Path;
 use std::sync::Arc;

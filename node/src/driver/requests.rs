@@ -1,8 +1,4 @@
 //! Handles the requests from a node's handles, including the request to shut down.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. The *applier* owns the
-//! state machine, and applies committed entries to it. The *budget* limits the bytes of the
-//! requests in flight on a node.
 
 use std::pin::pin;
 use std::task::Context;

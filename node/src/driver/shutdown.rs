@@ -1,7 +1,4 @@
 //! The driver's main loop, and the end of a node after a graceful shutdown, a failure or a panic.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. A *host* is a process that
-//! runs replicas of many consensus *groups*. A *quiescent* group is idle, and sends no heartbeats.
 
 use std::any::Any;
 use std::future::poll_fn;

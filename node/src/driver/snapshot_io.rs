@@ -1,8 +1,5 @@
 //! [`SnapshotIo`]: a background task that reads snapshot chunks for peers, and writes the chunks
 //! that peers send.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *state on disk*
-//! is a state machine that keeps its state in a database.
 
 mod handle;
 

@@ -1,8 +1,5 @@
 //! [`StatusPublisher`]: publishes a node's status to its handles, and logs changes of role and
 //! leader.
-//!
-//! A *generation* is a term or a ballot. A *host* is a process that runs replicas of many consensus
-//! *groups*. The *cluster version* is the version that all members support, agreed through the log.
 
 use std::time::Duration;
 

@@ -1,6 +1,4 @@
 //! Atomic batches: several commands that are proposed in one entry, and complete together.
-//!
-//! The *budget* limits the bytes of the requests in flight on a node.
 
 use std::cell::Cell;
 

@@ -5,8 +5,6 @@
 //! contend with each other and with the node.
 //!
 //! A request releases its bytes by dropping its [`Permit`](super::permit::Permit).
-//!
-//! A *host* runs many nodes in one process, and has a further budget for all of them.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -22,6 +20,9 @@ use crate::handle::host_budget::{HostBudget, HostWaiter};
 
 /// A fair semaphore of bytes. It sends each waiting request `T` to the node as soon as the
 /// request's bytes are acquired.
+///
+/// A node's *budget* limits the bytes of its requests in flight. A host has a further budget for
+/// all its nodes.
 pub(crate) struct Budget<T> {
     bytes_max: usize,
     taken: AtomicUsize,

@@ -3,8 +3,7 @@
 //! The consumer pulls entries from the cache or the log, so the node neither buffers nor waits for
 //! it.
 //!
-//! A *position* is an entry's index with a command's offset in that entry. A *cursor* is a position
-//! with the ID of its cluster.
+//! A *cursor* is a position with the ID of its cluster.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,7 +1,6 @@
 //! The node's part in a comparison of replicas: the digest of its state at a marked log position.
 //!
-//! The *marker* is a random value in a no-op write. Every member digests its state after that
-//! write.
+//! Every member digests its state after a no-op write that holds a random marker.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! [`HostBudget`]: limits the bytes of requests in flight in all groups of a host.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};

@@ -1,6 +1,4 @@
 //! [`IdempotencyKey`], and the method of [`Node`] that applies a command once for each key.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::convert::identity;
 use std::pin::pin;

@@ -3,8 +3,6 @@
 //! An *internal request* takes no budget, so it never waits behind clients. An internal command
 //! also has its own queue in the replica, which takes turns with the queue of the clients. Each
 //! caller limits the number of its internal requests in flight.
-//!
-//! The *budget* limits the bytes of the requests in flight on a node.
 
 use std::any::Any;
 

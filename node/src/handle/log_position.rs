@@ -1,7 +1,5 @@
 //! [`LogPosition`]: how far a member's log reaches, for the choice among the survivors of a lost
 //! quorum.
-//!
-//! A *generation* is a term or a ballot. A *store* is a node's disk, identified by a random ID.
 
 use quorate_consensus_api::{
     Error, Generation, Index, LogReader, SnapshotStorage, StateMachine, StorageError, StoreId,

@@ -1,8 +1,4 @@
 //! [`Node`]: the handle of a running node.
-//!
-//! The *budget* limits the bytes of the requests in flight on a node. A *session* numbers a
-//! client's commands, so that a retry is not applied again. *Log time* is the timestamp of entries,
-//! which is equal on all nodes.
 
 mod administration;
 pub(crate) mod archive;

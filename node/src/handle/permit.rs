@@ -1,7 +1,4 @@
 //! [`Permit`]: the bytes of a node's [budget](super::budget) that a request holds.
-//!
-//! The *budget* limits the bytes of the requests in flight on a node. The *driver* is the task that
-//! runs a node's replica and does its I/O.
 
 use std::sync::Arc;
 use std::{fmt, mem};

@@ -1,8 +1,7 @@
 //! The methods of [`Node`] that read beside the state machine: the read barrier, queries on a view,
 //! and the members with their labels.
 //!
-//! The *applier* owns the state machine, and applies committed entries to it. A *view* is a copy of
-//! the state, or of a part of it, that another thread can read.
+//! A *view* is a copy of the state, or of a part of it, that another thread can read.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,8 +1,4 @@
 //! [`Request`]: the messages from a node's handles to its driver.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. The *budget* limits the
-//! bytes of the requests in flight on a node. The *applier* owns the state machine, and applies
-//! committed entries to it.
 
 use std::sync::Weak;
 

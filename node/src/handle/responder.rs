@@ -1,7 +1,6 @@
 //! [`Responder`]: delivers the responses of an entry to the clients that wait for them.
 //!
-//! A *ticket* holds the response channel of a pending request. The commands of an *atomic batch*
-//! share a ticket.
+//! The commands of an *atomic batch* share a ticket.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
 //! [`NodeShared`]: the state that all handles of a node share.
-//!
-//! The *budget* limits the bytes of the requests in flight on a node.
 
 use std::any::{TypeId, type_name};
 use std::future::poll_fn;

@@ -1,11 +1,8 @@
 //! [`ProposalTicket`] and [`ReadTicket`]: the response channel and the budget permit of a pending
 //! request.
 //!
-//! A *ticket* accompanies its request through the replica, which returns the ticket with the
-//! result. The tickets do not name the state machine's types, so that the driver is compiled once.
-//!
-//! The *budget* limits the bytes of the requests in flight on a node. The *applier* owns the state
-//! machine, and applies committed entries to it.
+//! A ticket accompanies its request through the replica, which returns the ticket with the result.
+//! The tickets do not name the state machine's types, so that the driver is compiled once.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex};

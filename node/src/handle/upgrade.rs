@@ -1,6 +1,4 @@
 //! The method of [`Node`] that finalizes an upgrade.
-//!
-//! The *agreed version* is the version that all members support, as the log records it.
 
 use std::pin::pin;
 

@@ -3,10 +3,6 @@
 //!
 //! With bundles, any transport can carry groups, and many small messages cost a single frame. The
 //! frames of group 0 are not bundled.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. A *quiescence record* is a leader's announcement that its group
-//! is quiescent.
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Flag, Variants};

@@ -1,6 +1,4 @@
 //! [`HostChannel`]: a transport between hosts that belongs to no group.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::fmt;
 use std::task::{Context, Poll};

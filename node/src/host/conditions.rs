@@ -1,8 +1,7 @@
 //! [`GroupConditions`]: passes the conditions of a host's groups to the health checks of group 0.
 //!
-//! A *host* is a process that runs replicas of many consensus *groups*. Only group 0 runs periodic
-//! health checks, because a check wakes a quiescent group. So each other group stores its
-//! conditions here when they change.
+//! Only group 0 runs periodic health checks, because a check wakes a quiescent group. So each other
+//! group stores its conditions here when they change.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,6 +1,4 @@
 //! [`HostConfig`]: the options of a host, with their defaults and ranges.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use quorate_options::options;
 

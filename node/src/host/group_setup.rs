@@ -1,7 +1,4 @@
 //! [`GroupSetup`]: the resources that a host passes to the node of a group.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *lineage* is a prefix of
-//! the cluster ID, which a new cluster takes over from an earlier one.
 
 use std::any::TypeId;
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,5 @@
 //! [`GroupTransport`]: the transport of one group on a host. [`GroupRegistration`]: the reservation
 //! of the group's ID.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *bundle* is a transport
-//! frame that holds the frames of many groups. A group's *mailbox* queues its incoming frames.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;

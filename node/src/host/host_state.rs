@@ -1,7 +1,4 @@
 //! [`HostState`]: the state that a host's task shares with its handles.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. Each group has a *mailbox*
-//! for its incoming frames.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

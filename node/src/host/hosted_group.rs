@@ -8,10 +8,6 @@
 //!
 //! Safety does not depend on quiescence. A quiescent replica merely gets no ticks, as if its
 //! process were paused, and host heartbeats only delay elections.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. *Host heartbeats* between the hosts replace the heartbeats of
-//! such groups. A *quiescence record* is a leader's announcement that its group is quiescent.
 
 mod records;
 

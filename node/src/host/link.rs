@@ -2,14 +2,11 @@
 //! it has no clock and no I/O.
 //!
 //! The leader's host is the source of truth. It keeps a [`QuiescenceRecord`] for each quiescent
-//! group that it leads, and sends every change to the other host. Each *host heartbeat* carries a
+//! group that it leads, and sends every change to the other host. Each host heartbeat carries a
 //! digest of these records. If the digest matches the receiver's copy, the host heartbeat
 //! *confirms* all groups in the copy, and replaces their own heartbeats. If the digests differ, the
 //! receiver requests a *full resync* of the records. So the copy is correct again within a few host
 //! heartbeats after any loss, delay, duplication or restart.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. A *generation* is a term or a ballot.
 
 #[cfg(test)]
 mod tests;

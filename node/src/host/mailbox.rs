@@ -1,8 +1,4 @@
 //! [`Mailbox`]: the incoming transport events of a group, and the notices from its host.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. A *bundle* is a transport frame that holds the frames of many
-//! groups.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};

@@ -1,8 +1,7 @@
 //! [`Host`]: runs many groups in one process, with a shared transport, storage, clock and thread
 //! pool.
 //!
-//! A *group* is one replicated log with its state machine. *Group 0* uses the transport like a
-//! plain node, and manages the peers' addresses. A *generation* is a term or a ballot.
+//! Group 0 uses the transport like a plain node, and manages the peers' addresses.
 
 pub(crate) mod bundle;
 pub(crate) mod channel;

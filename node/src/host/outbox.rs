@@ -1,8 +1,6 @@
 //! [`Outbox`]: builds and queues the bundles for one peer.
 //!
-//! A *bundle* is a transport frame that holds the frames of many groups. A *lane* is a priority
-//! class of the transport: control, data or bulk. A *signal* is a message between the hosts
-//! themselves.
+//! A *signal* is a message between the hosts themselves.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

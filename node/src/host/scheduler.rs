@@ -1,9 +1,9 @@
 //! [`Scheduler`]: runs the replicas of a host on a few tokio tasks, its *workers*.
 //!
-//! Each worker has a FIFO queue of ready replicas. In a *round*, a worker polls the replicas that
-//! are ready when the round begins, once each. Their frames and log writes accumulate meanwhile.
-//! The host's task is woken [after the round](after_round), and so sends once and syncs once for
-//! all of them.
+//! Each worker has a FIFO queue of ready replicas. In a round, a worker polls the replicas that are
+//! ready when the round begins, once each. Their frames and log writes accumulate meanwhile. The
+//! host's task is woken [after the round](after_round), and so sends once and syncs once for all of
+//! them.
 //!
 //! * **No lost wake-up.** A worker registers its waker before it looks at the queues for the last
 //!   time. A replica is queued before an idle worker is looked for.
@@ -12,8 +12,6 @@
 //!   replica, as long as another worker exists.
 //!
 //! The scheduler has no clock, and measures no load.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 #[cfg(test)]
 mod tests;

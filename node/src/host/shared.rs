@@ -1,10 +1,6 @@
 //! [`HostShared`]: the state that a host's task shares with the drivers of its groups.
 //!
 //! The lock order is the order of the fields. A mailbox's lock comes last.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. A *bundle* is a transport frame that holds the frames of many
-//! groups. *Group 0* uses the transport like a plain node, and manages the peers' addresses.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};

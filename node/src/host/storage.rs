@@ -1,6 +1,4 @@
 //! Type erasure for a host's storage, so that [`Host`](crate::Host) needs no type parameter for it.
-//!
-//! A *host* runs many consensus groups in one process, and its storage holds a log for each group.
 
 use std::task::Context;
 

@@ -1,9 +1,5 @@
 //! [`Task`]: the tokio task of a host. It routes incoming frames to mailboxes, polls the storage,
 //! sends bundles, and sends host heartbeats.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *bundle* is a transport
-//! frame that holds the frames of many groups. A *quiescent* group is idle, and sends no
-//! heartbeats. *Host heartbeats* between the hosts replace the heartbeats of such groups.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::future::poll_fn;

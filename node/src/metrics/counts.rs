@@ -1,7 +1,5 @@
 //! [`Counts`]: the values that a node keeps without an exporter, and their form for the status
 //! page.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::time::Duration;
 

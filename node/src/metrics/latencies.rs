@@ -1,8 +1,5 @@
 //! [`Latencies`]: the histograms of a node's requests and of its state machine, and the detection
 //! of slow requests.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. A *host* is a process that
-//! runs replicas of many consensus *groups*.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

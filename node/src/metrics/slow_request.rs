@@ -1,6 +1,4 @@
 //! [`SlowRequest`]: the log line that explains a slow request, and its rate limit.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::mem;
 use std::sync::Mutex;

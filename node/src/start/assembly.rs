@@ -1,8 +1,4 @@
 //! [`Parts`]: the recovered parts of a node, and the code that spawns its driver.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. A *host* is a process that
-//! runs replicas of many consensus *groups*. A *state on disk* is a state machine that keeps its
-//! state in a database.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
 //! [`Builder`]: configures and starts a node.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*.
 
 use std::any::Any;
 use std::fmt;

@@ -3,9 +3,6 @@
 //! The log is not changed, so no vote and no entry is lost. The snapshot is verified before it is
 //! restored, because a restore that fails halfway would leave the state machine in a state that
 //! never existed.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. The *applier*
-//! owns the state machine, and applies committed entries to it.
 
 use quorate_consensus_api::internal::Explain;
 use quorate_consensus_api::{

@@ -1,8 +1,4 @@
 //! [`GroupBuilder`]: configures and starts the replica of a group on a host.
-//!
-//! A *group* is one replicated log with its state machine, and a *host* is a process that runs many
-//! groups. A *lineage* is a prefix of the cluster ID, which a new cluster takes over from an
-//! earlier one.
 
 use std::any::Any;
 use std::fmt;

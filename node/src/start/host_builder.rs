@@ -1,8 +1,4 @@
 //! [`HostBuilder`]: configures and starts a host.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. *Host heartbeats* between the hosts replace the heartbeats of
-//! such groups.
 
 use std::marker::PhantomData;
 use std::num::NonZeroUsize;

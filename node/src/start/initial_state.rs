@@ -1,9 +1,5 @@
 //! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a
 //! single member.
-//!
-//! The *initial state* is the state that precedes a cluster's first entry. The *applier* owns the
-//! state machine, and applies committed entries to it. A snapshot's *mark* names its last entry,
-//! and the membership as of that entry.
 
 use quorate_consensus_api::{
     Engine, Failure, GroupId, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,

@@ -2,10 +2,6 @@
 //!
 //! Nothing here knows the types of the state machine, the log or the transport. So a service does
 //! not compile the replica and the driver again.
-//!
-//! The *driver* is the task that runs a node's replica and does its I/O. A *host* is a process that
-//! runs replicas of many consensus *groups*. An *incarnation* is one run of a node. A *store* is a
-//! node's disk, identified by a random ID.
 
 use std::any::Any;
 use std::sync::Arc;

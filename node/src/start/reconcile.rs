@@ -14,8 +14,7 @@
 //!
 //! The node also refuses to start if no peer can have the state.
 //!
-//! A *checkpoint* is a snapshot that refers to the state machine's database, and holds no copy. A
-//! *quarantined* log is a damaged log that the storage has set aside.
+//! The storage quarantines a damaged log by setting it aside.
 
 use quorate_consensus_api::{
     Engine, Generation, Index, NodeId, Recovered, SnapshotMark, SnapshotReader, StartError,

@@ -1,8 +1,4 @@
 //! [`Worker`]: runs the applier. The [`port`] decides on which task or thread.
-//!
-//! The *applier* owns the state machine, and applies committed entries to it. The *driver* is the
-//! task that runs a node's replica and does its I/O. A *state on disk* is a state machine that
-//! keeps its state in a database.
 
 pub(crate) mod block_on;
 pub(crate) mod fallback_runtime;

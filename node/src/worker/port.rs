@@ -1,9 +1,7 @@
 //! [`WorkerPort`]: passes work to a worker that runs on the node's task, on a dedicated thread, or
 //! on a host's thread pool.
 //!
-//! The *worker* runs the state machine, on the node's task or on another thread. A *host* is a
-//! process that runs replicas of many consensus *groups*. A worker's *placement* says where it
-//! should run.
+//! A worker's *placement* says where it should run.
 
 use std::sync::{Arc, mpsc};
 use std::{io, mem, thread};

@@ -1,6 +1,4 @@
 //! The state and step invariants that both engines share.
-//!
-//! The *watermark* is the commit index that was written to disk.
 
 use quorate_consensus_api::{Generation, Index, Invariants, Membership, NodeId, quorum};
 use quorate_engine::TrackedLog;

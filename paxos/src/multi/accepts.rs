@@ -1,7 +1,5 @@
 //! Replication of a leader's proposals: as log entries, or as first and last slot for a long range
 //! of no-ops.
-//!
-//! The *window* is the number of slots above the commit index in which a leader may propose.
 
 use quorate_consensus_api::record::HEADER_BYTES;
 use quorate_consensus_api::{After, Effects, EntryRange, FlowLimits};

@@ -20,10 +20,6 @@
 //! Only the old voters may have accepted those values, and the commit index is otherwise kept in
 //! memory. An operator may shut the old voters down as soon as the change is complete, and a power
 //! failure may follow.
-//!
-//! The *window* is the number of slots above the commit index in which a leader may propose. A
-//! *store* is a node's disk, identified by a random ID. A slot is *open* until it is known to be
-//! chosen.
 
 use quorate_consensus_api::{
     Effects, Entry, EntryKind, Index, LogTime, Membership, NodeId, ProposalId, Refusal, StoreId,

@@ -7,8 +7,6 @@
 //! index. So a proposer knows every value chosen `window` or more slots below its proposal, and
 //! therefore the membership that governs the proposal's slot. By induction over slots, all
 //! proposers of a slot count quorums of the same voters, and each slot is ordinary Paxos.
-//!
-//! A slot is *open* until it is known to be chosen.
 
 use quorate_consensus_api::{Index, Membership, MembershipError, NodeId};
 use quorate_mutation::mutated;

@@ -1,7 +1,4 @@
 //! The acceptor's message handlers: promises, acceptances, and the leader's commit index.
-//!
-//! A *report* lists the values that an acceptor has accepted. The *barrier* is the no-op after
-//! which a leader's own proposals start.
 
 use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 use quorate_engine::ReadRound;

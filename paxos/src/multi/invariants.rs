@@ -1,10 +1,6 @@
 //! The invariants of Multi-Paxos, as assertions on a state, on a step and on a whole cluster. Each
 //! check returns the number of assertions evaluated. An engine knows the ballots in its log but not
 //! the values; the simulator checks that equal ballots mean equal values.
-//!
-//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
-//! has proposed its barrier. The *watermark* is the commit index that was written to disk. The
-//! *window* is the number of slots above the commit index in which a leader may propose.
 
 use quorate_consensus_api::{Index, Invariants, Membership};
 use quorate_engine::ReadQueue;

@@ -1,8 +1,5 @@
 //! Catch-up: requests chosen entries from any member that has them, and stores the entries
 //! received.
-//!
-//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
-//! has proposed its barrier.
 
 use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
 

@@ -1,6 +1,4 @@
 //! [`Message`]: the messages between members, and their encoding.
-//!
-//! A *report* lists the values that a voter has accepted.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as _, wire};

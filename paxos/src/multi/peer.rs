@@ -1,7 +1,4 @@
 //! [`Peer`]: a leader's replication progress for one other member.
-//!
-//! A *host heartbeat* is a message between two hosts (processes with many consensus groups) that
-//! replaces the heartbeats of their idle, or *quiescent*, groups.
 
 use std::time::Duration;
 

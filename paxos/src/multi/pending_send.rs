@@ -1,7 +1,5 @@
 //! Sending of entries that other members have requested: phase 1 reports and chosen entries. A
 //! leader's proposals have separate flow control, in [`super::accepts`].
-//!
-//! A *report* lists the values that a voter has accepted.
 
 use quorate_consensus_api::{Effects, EntryRange, Generation, Index, NodeId, Sent};
 

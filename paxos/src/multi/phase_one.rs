@@ -1,12 +1,9 @@
 //! [`PhaseOne`]: phase 1, in which a new leader adopts the values of earlier ballots (Lamport 2001,
 //! section 2.2, P2c; section 3, on the gaps that a new leader fills).
 //!
-//! A *report* lists the values that a voter has accepted. The leader requests each report in parts,
-//! and asks for the next part when the previous part arrives. So a report of any length comes in
-//! frames of bounded size, and a lost part is requested again.
-//!
-//! The *window* is the number of slots above the commit index in which a leader may propose. A slot
-//! is *open* until it is known to be chosen.
+//! The leader requests each report in parts, and asks for the next part when the previous part
+//! arrives. So a report of any length comes in frames of bounded size, and a lost part is requested
+//! again.
 
 use std::collections::BTreeMap;
 

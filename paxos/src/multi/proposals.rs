@@ -1,8 +1,4 @@
 //! Client proposals, which get their slots in arrival order as far as the window allows.
-//!
-//! The *window* is the number of slots above the commit index in which a leader may propose. The
-//! *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it has
-//! proposed its barrier.
 
 use quorate_consensus_api::{Effects, Entry, EntryKind, Index, Outcome, Refusal};
 use quorate_mutation::mutated;

@@ -1,8 +1,5 @@
 //! [`Leadership`]: the state of a proposer, which proposes values, replicates them and counts
 //! acceptances (Lamport 2001, section 3).
-//!
-//! A *report* lists the values that a voter has accepted. A slot is *open* until it is known to be
-//! chosen.
 
 use std::collections::VecDeque;
 

@@ -2,9 +2,6 @@
 //!
 //! Host heartbeats only renew contact, which delays elections and check-quorum. Only the group's
 //! heartbeats grant and confirm leases.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *host
-//! heartbeat* is one message between two hosts that stands for all their idle groups.
 
 use quorate_consensus_api::{NodeId, Time, UnhashedTime};
 

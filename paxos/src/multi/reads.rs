@@ -4,16 +4,13 @@
 //!
 //! A write that completed before the read began is covered by the leader's commit index, unless the
 //! write was chosen at a higher ballot. A phase 1 quorum would have promised that ballot earlier. A
-//! phase 2 quorum that responds *after* the read began shares a member with that quorum, and that
+//! phase 2 quorum that responds **after** the read began shares a member with that quorum, and that
 //! member would have rejected this leader. Values of lower ballots are below the barrier no-op,
 //! which reads wait for.
 //!
 //! A lease read needs no messages. With each response, a member grants the leader a period in which
 //! the member promises nothing to other proposers. No phase 1 quorum can promise a higher ballot
 //! until the grants of a phase 2 quorum have expired.
-//!
-//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
-//! has proposed its barrier. An *incarnation* is one run of a node's process.
 
 use quorate_consensus_api::{Effects, Generation, Index, NodeId, ReadId, Refusal};
 use quorate_engine::ReadRound;

@@ -1,7 +1,4 @@
 //! Recovery of the engine from storage, and reloading of the membership from the log.
-//!
-//! The *watermark* is the commit index that was written to disk. The *window* is the number of
-//! slots above the commit index in which a leader may propose.
 
 use quorate_consensus_api::{
     Effects, Generation, Index, LogSummary, Membership, NodeId, Setup, StartError,

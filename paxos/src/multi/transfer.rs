@@ -5,9 +5,6 @@
 //! flight, and asks the target to start a ballot at once. The target skips the pre-vote. Its phase
 //! 1 request names the former leader's ballot, so that leases granted at that ballot do not delay
 //! it. If the target does not lead within the minimum election timeout, the leader resumes.
-//!
-//! The *barrier* is a new leader's no-op after all recovered values. A leader is *serving* once it
-//! has proposed its barrier.
 
 use std::cmp::Reverse;
 

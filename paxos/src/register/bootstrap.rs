@@ -9,8 +9,6 @@
 //! A majority is not enough: to a member that was offline all the time, a lost disk looks like a
 //! disk that never existed. Responses alone are not enough either: two new disks under one node id
 //! could each bootstrap with half of the other members.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use quorate_consensus_api::{Effects, NodeId, StoreId};
 

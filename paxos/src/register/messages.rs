@@ -1,7 +1,4 @@
 //! [`Message`]: the messages between register members, and their encoding.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *cell* is the acceptor state of one
-//! register.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{Generation, Lane, MessageError, NodeId, StoreId, Wire as _, wire};

@@ -21,9 +21,6 @@
 //!   all other members. See `admission.rs`, `bootstrap.rs` and `rejoin.rs`.
 //!
 //! The membership is fixed. A deleted key leaves a permanent tombstone.
-//!
-//! A *store* is a node's disk, identified by a random ID. An *incarnation* is one run of a node's
-//! process.
 
 mod acceptor;
 mod admission;

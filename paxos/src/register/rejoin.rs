@@ -1,8 +1,8 @@
 //! Rejoin: a member that has lost its disk regains its vote.
 //!
 //! A new disk starts a rejoin when the other members have recorded a different disk for its node.
-//! The new disk asks *every* other member to record it. It can vote once each of those members has
-//! durably done so and has transferred its registers. For each register, the new disk adopts the
+//! The new disk asks **every** other member to record it. It can vote once each of those members
+//! has durably done so and has transferred its registers. For each register, the new disk adopts the
 //! highest promised ballot and the highest accepted ballot of any member. That is sufficient for
 //! two reasons:
 //!
@@ -21,9 +21,6 @@
 //!
 //! A rejoining member transfers no state. If two members lose their disks at the same time, neither
 //! can rejoin.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *cell* is the acceptor state of one
-//! register.
 
 use std::collections::BTreeMap;
 

@@ -11,9 +11,6 @@
 //!
 //! A member that loses its quorum gives up its change, as a deposed leader does. Otherwise the
 //! member would apply the change at its return, when the operator no longer expects that.
-//!
-//! A membership is *settled* when quorums of its voters know it durably. A *store* is a node's
-//! disk, identified by a random ID.
 
 use std::time::Duration;
 

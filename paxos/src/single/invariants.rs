@@ -1,9 +1,6 @@
 //! The invariants of leaderless Paxos, as assertions on a state, on a step and on a whole cluster.
 //! Each check returns the number of assertions evaluated. An engine knows the ballots in its log
 //! but not the values; the simulator checks that equal ballots mean equal values.
-//!
-//! An *attempt* is one try to get a value chosen at one ballot. A slot is *open* until it is known
-//! to be chosen.
 
 use quorate_consensus_api::Invariants;
 

@@ -13,10 +13,8 @@
 //!   while it catches up. The node votes and proposes only while its membership records its own
 //!   store, so never in a slot in which the lost store did.
 //! * **Restarts.** A member reports a commit index that covers a membership only once that index is
-//!   durable. A membership is *settled* when quorums of its voters have reported it. They then need
+//!   durable. A membership is settled when quorums of its voters have reported it. They then need
 //!   no former voter, even after a power failure.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use quorate_consensus_api::{
     Effects, Index, Membership, NodeId, Op, Outcome, Refusal, StoreId, WriteSeq,

@@ -1,9 +1,6 @@
 //! [`Paxos`]: a log without a leader. Each slot is an instance of single-decree Paxos, and any
 //! member proposes in the first slot that it does not know to be chosen. The [crate
 //! documentation](crate#single-decree-paxos-in-a-page) describes the protocol.
-//!
-//! An *attempt* is one try to get a value chosen at one ballot. An *incarnation* is one run of a
-//! node's process.
 
 mod acceptor;
 mod change;

@@ -7,8 +7,6 @@
 //!
 //! A large value may travel for much longer than any backoff. So no member starts a ballot, or
 //! gives up a fetch, while such a value is in transit for an open slot.
-//!
-//! A slot is *open* until it is known to be chosen.
 
 use quorate_consensus_api::{
     After, Effects, Engine, Entry, EntryKind, Generation, Index, NodeId, Outcome, ProposalId,

@@ -7,9 +7,6 @@
 //! slot (Charapko, Ailijiang, Demirbas 2019, "Linearizable Quorum Reads in Paxos"). The reported
 //! slots may still be open. Their proposer or the reader then finishes them first, because another
 //! read may see their values as chosen (CASSANDRA-12126).
-//!
-//! A slot is *open* until it is known to be chosen. An *incarnation* is one run of a node's
-//! process.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};

@@ -1,6 +1,4 @@
 //! Recovery of the engine from storage.
-//!
-//! An *incarnation* is one run of a node's process.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
 //! [`Timers`]: the timers and the backoff of leaderless Paxos. They are excluded from the state
 //! hash.
-//!
-//! An *attempt* is one try to get a value chosen at one ballot. A slot is *open* until it is known
-//! to be chosen. An *incarnation* is one run of a node's process.
 
 use std::time::Duration;
 

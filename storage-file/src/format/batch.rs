@@ -4,8 +4,6 @@
 //! bytes nor a copy at another offset decode as a batch. The header contains a checksum of the
 //! operation headers, which in turn cover the operations. Batches are numbered without gaps and
 //! each contains its predecessor's checksum, so a missing batch is always detected.
-//!
-//! A segment's *seed* is the initial value of its checksums, derived from its random salt.
 
 use std::ops::Range;
 

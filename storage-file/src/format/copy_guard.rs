@@ -10,8 +10,6 @@
 //!
 //! Two cases cannot be detected from the directory alone: the whole directory was deleted, or an
 //! image of the whole disk was restored.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::io;
 use std::sync::LazyLock;

@@ -1,7 +1,5 @@
 //! The file `IDENTITY`: the owner of the log, and whether the log replaced a damaged log. Written
 //! once, when the log is created.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::io;
 use std::sync::LazyLock;

@@ -1,8 +1,5 @@
 //! Encoding of one operation in a batch: a 16-byte header and a payload, padded to 8 bytes.
 //!
-//! A *run* is a sequence of consecutive entries that share one operation. A segment's *seed* is the
-//! initial value of its checksums, derived from its random salt.
-//!
 //! Each operation has its own checksum, so that a reader can fetch a few entries from a large
 //! batch. Of an operation with entries, that checksum covers only the first entry's record header.
 //! Large entry bodies are not hashed again, because each entry carries a checksum from the node

@@ -1,5 +1,5 @@
 //! A segment: one file of the log, and its header. Until the header is written, the preallocated
-//! file is called a *spare*.
+//! file is called a spare.
 
 use std::io;
 use std::ops::Range;

@@ -1,8 +1,6 @@
 //! [`StopFile`]: the file `STOPPED`, which records the command at which a node has stopped.
 //!
 //! The file is written without a sync, and a file that is missing or damaged counts as no record.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

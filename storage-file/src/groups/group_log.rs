@@ -1,7 +1,4 @@
 //! [`GroupLog`]: the [`LogStorage`] of one group in a shared log.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *store* is a
-//! node's disk, identified by a random ID.
 
 use std::fmt;
 use std::sync::Arc;

@@ -4,9 +4,6 @@
 //! Every batch gets a sequence number in the shared log. The writer reports the durable sequence
 //! number to one task, and that task notifies the groups. A sync therefore costs one cross-thread
 //! wake-up, regardless of the number of groups.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *store* is a
-//! node's disk, identified by a random ID.
 
 mod group_log;
 mod shared_log;

@@ -1,7 +1,4 @@
 //! [`SharedLog`]: the [`FileLog`] that all groups write to, and the waiter of each batch in flight.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *store* is a
-//! node's disk, identified by a random ID.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};

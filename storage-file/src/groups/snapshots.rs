@@ -2,9 +2,6 @@
 //!
 //! The directory is created with the first snapshot, because creating it costs a sync and many
 //! groups never take a snapshot.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. A *store* is a
-//! node's disk, identified by a random ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

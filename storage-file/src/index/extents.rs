@@ -1,6 +1,6 @@
 //! In-memory index from log indices to positions in segments. The index is sparse: it has one
 //! extent per [`EXTENT_BYTES_MAX`] of log, or per operation if operations are larger, not one per
-//! entry. An entry is *live* until it is truncated, overwritten or compacted.
+//! entry.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -83,6 +83,8 @@ impl Extent {
 
 /// Index of the live entries of one log: extents sorted by first index, without overlaps. Keeps
 /// [`Segment::extents`] up to date.
+///
+/// An entry is *live* until it is truncated, overwritten or compacted.
 #[derive(Default)]
 pub(crate) struct Extents {
     by_first: VecDeque<Extent>,

@@ -1,8 +1,5 @@
 //! [`Logs`]: the summary and entry index of every log in a data directory. A single node has only
 //! the log of group 0.
-//!
-//! A *host* is a process that runs replicas of many *groups*, each with its own log. An *extent* is
-//! a range of a segment file with consecutive entries.
 
 use std::collections::HashMap;
 use std::sync::Arc;

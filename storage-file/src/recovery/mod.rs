@@ -1,7 +1,5 @@
 //! Recovery: reads and verifies all segments of a log without changing any file. [`scan`] explains
 //! how a torn write is distinguished from damage.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 pub(crate) mod contents;
 pub(crate) mod read_buffer;

@@ -9,8 +9,6 @@
 //!
 //! A recycled file still holds old batches. Their checksums have another seed and their numbers are
 //! lower, so they are never mistaken for current batches.
-//!
-//! A segment's *seed* is the initial value of its checksums, derived from its random salt.
 
 use std::collections::VecDeque;
 

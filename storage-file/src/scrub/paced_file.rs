@@ -1,7 +1,5 @@
 //! [`PacedFile`]: a read-only file whose reads are rate-limited, and bypass the page cache on
 //! Linux.
-//!
-//! The *scrub* reads the log's files in the background to find damage.
 
 use std::fs;
 use std::io;

@@ -1,8 +1,8 @@
 //! [`Verifier`]: reads all durable data of a log in passes, and records the damage.
 //!
 //! The writer does not wait for the verifier, so a file may be recycled or deleted while it is
-//! read. A fault therefore counts only if the file is still needed *after* the fault was seen. The
-//! needed bytes of a needed file never change.
+//! read. A fault therefore counts only if the file is still needed **after** the fault was seen.
+//! The needed bytes of a needed file never change.
 
 use std::path::Path;
 use std::sync::Arc;

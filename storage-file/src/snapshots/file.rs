@@ -2,8 +2,6 @@
 //!
 //! Blocks have a fixed size regardless of the chunks written, so that the block of an offset is
 //! found by division.
-//!
-//! A snapshot's *mark* is the index, term and membership of the last entry that it covers.
 
 use std::io;
 use std::ops::Range;

@@ -14,9 +14,6 @@
 //! A snapshot that does not fit is refused or abandoned before it fills the disk, unless the log is
 //! full already. Recycled segment files are deleted to make space for a snapshot, because the log
 //! can only be compacted after a snapshot.
-//!
-//! A snapshot's *mark* is the index, term and membership of the last entry that it covers. A
-//! *store* is a node's disk, identified by a random ID.
 
 mod block_guard;
 mod directory;

@@ -1,7 +1,5 @@
 //! Sets damaged log files aside by renaming them, for the recovery modes `Quarantine` and
 //! `UnsafeTruncate`. No data is deleted.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::io;
 

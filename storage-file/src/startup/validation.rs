@@ -1,7 +1,5 @@
 //! Validates a data directory at startup, creates a new log if there is none, and applies the
 //! [`RecoveryMode`] to a rejected log.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::sync::Arc;
 

@@ -1,7 +1,4 @@
 //! The queue of encoded batches between the submitting threads and the writer thread.
-//!
-//! A *write group* is the batches that share one write and one sync. A segment's *seed* is the
-//! initial value of its checksums, derived from its random salt.
 
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex};

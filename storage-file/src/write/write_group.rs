@@ -5,9 +5,8 @@
 //! If the log has rotated to another segment in between, the writer also recomputes the operation
 //! checksums ([`WriteGroup::write_header`]).
 //!
-//! A *segment* is one file of the log. A segment's *seed* is the initial value of its checksums,
-//! derived from its random salt. A *part* is one operation, or consecutive entries that the index
-//! records together.
+//! A *segment* is one file of the log. A *part* is one operation, or consecutive entries that the
+//! index records together.
 
 use quorate_consensus_api::{Batch, WriteSeq};
 

@@ -3,8 +3,6 @@
 //!
 //! Each engine has its own steps for a membership change, and its own measure of progress. This
 //! module has the shared rules: when a new voter has caught up, and when the change is aborted.
-//!
-//! A *store* is a node's disk, identified by a random ID.
 
 use std::time::Duration;
 

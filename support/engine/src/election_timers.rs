@@ -1,9 +1,5 @@
 //! [`ElectionTimers`]: decides when a member campaigns. Timeouts are randomized to avoid repeated
 //! split votes.
-//!
-//! A *store* is a node's disk, identified by a random ID. A *host heartbeat* is a message between
-//! two hosts (processes with many consensus groups) that replaces the heartbeats of their idle, or
-//! *quiescent*, groups.
 
 use std::time::Duration;
 

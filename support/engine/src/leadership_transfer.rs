@@ -3,8 +3,6 @@
 //! Each engine decides which member may become leader, when the target's log is up to date, and
 //! which message makes the target campaign. This module has the shared rules: how long the leader
 //! waits, and when the request gets its response.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
 use quorate_consensus_api::{Effects, Generation, NodeId, Refusal, Time, Timing, UnhashedTime};
 

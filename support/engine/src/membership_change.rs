@@ -4,8 +4,6 @@
 //! New voters first catch up as learners. The leader then appends the target membership, and
 //! responds once that membership is active. Each engine decides when the next step may start, and
 //! which entries change the voters.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
 use std::time::Duration;
 

@@ -2,9 +2,6 @@
 //!
 //! Each engine decides what to write. This module keeps the summary consistent with the storage,
 //! and tracks what a completed write proves.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot. A snapshot's *mark* is the
-//! index, term and membership of the last entry that it covers.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};

@@ -2,8 +2,6 @@
 //!
 //! Each engine transfers leadership in its own way. The rejections and responses are shared, so
 //! that operators see the same messages with every engine.
-//!
-//! A *generation* is a Raft term with its leader, or a Paxos ballot.
 
 use quorate_consensus_api::{Effects, Generation, NodeId, Outcome, ProposalId, Refusal};
 

@@ -1,8 +1,5 @@
 //! Responses are truthful: no acknowledged write is lost, no rejected write is applied, and no
 //! write is applied twice.
-//!
-//! The *history* is the record of all client requests and their responses. The *ledger* is the
-//! simulated state machine, which records the position of each command.
 
 use super::{Checked, require};
 use crate::cluster::{History, Ledger, OperationResult as Outcome};

@@ -1,8 +1,6 @@
 //! Leader completeness: a new leader has every entry that was committed before its term. (Raft
 //! paper, figure 3. In Paxos, phase 1 covers everything chosen at a lower ballot.) The checker
 //! verifies that the leader's log is at least that long.
-//!
-//! A *round* is the number of a term or a ballot.
 
 use quorate_consensus_api::{EngineStatus, Entry, Generation, Index, NodeId, Role};
 

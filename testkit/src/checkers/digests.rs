@@ -1,6 +1,4 @@
 //! Determinism: equal logs give equal states on every node, across snapshots and restarts.
-//!
-//! The *ledger* is the simulated state machine, which records the position of each command.
 
 use std::collections::BTreeMap;
 

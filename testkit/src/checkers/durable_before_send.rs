@@ -1,9 +1,6 @@
 //! Durable before send: no member counts a peer's entry or vote that is not on the peer's disk. The
 //! checker verifies that a leader's round is on the disks of a quorum, and that each peer's match
 //! index is on that peer's disk.
-//!
-//! A *round* is the number of a term or a ballot. A log with *holes* may lack entries below its
-//! last entry, as in Paxos.
 
 use quorate_consensus_api::{Engine, PeerProgress, Role};
 

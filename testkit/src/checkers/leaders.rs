@@ -1,7 +1,5 @@
 //! Election safety: at most one leader per term. (Raft paper, figure 3; in Paxos, each ballot has
 //! one owner.)
-//!
-//! A *generation* is a term or a ballot: a *round* number and a node.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,6 @@
 //! Lease safety: while a leader may serve reads from its lease, no other member is the leader. If
 //! several members act as leader, a copy of each outdated leader's engine gets a lease read, and
 //! must not serve it locally.
-//!
-//! A *generation* is a term or a ballot: a *round* number and a node.
 
 use quorate_consensus_api::{Effects, Engine, Event, Generation, ReadId, Role, Time};
 

@@ -1,9 +1,6 @@
 //! Read levels: each read sees at least what its level guarantees. At any level, a read sees the
 //! state after some prefix of the committed commands, never a partial command or a state that no
 //! replica has had.
-//!
-//! The *history* is the record of all client requests and their responses. The *ledger* is the
-//! simulated state machine, which records the position of each command.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Linearizability: the total order of operations is consistent with real time. It is checked
 //! twice: by the log positions in the responses, and independently by the values that were written
 //! to and read from each key ([`crate::linearizability`]).
-//!
-//! The *history* is the record of all client requests and their responses.
 
 use std::collections::BTreeMap;
 

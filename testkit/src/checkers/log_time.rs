@@ -1,6 +1,4 @@
 //! Log time stays close to true time, as long as a majority of the wall clocks is correct.
-//!
-//! *Log time* is the timestamp of an entry, which is equal on all nodes.
 
 use quorate_consensus_api::{Engine, LogTime, Time};
 

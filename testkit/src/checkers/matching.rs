@@ -1,9 +1,6 @@
 //! Log matching: an index and a generation identify one entry on all disks. In logs without holes,
 //! they also identify the preceding entry. (Raft paper, figure 3. In Paxos, a ballot proposes one
 //! value per slot.)
-//!
-//! A *generation* is a term or a ballot. A log with *holes* may lack entries below its last entry,
-//! as in Paxos.
 
 use std::collections::BTreeMap;
 

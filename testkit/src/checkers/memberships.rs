@@ -3,9 +3,6 @@
 //! 4.3). If changes take effect at a log index, each membership names its predecessor and that
 //! index. Without a leader, each membership governs the slots after its own, and quorums need not
 //! intersect. A change that was acknowledged to an operator is committed.
-//!
-//! A log with *holes* may lack entries below its last entry, as in Paxos. A snapshot's *mark* is
-//! its last index, with the term and the membership at that index.
 
 use std::collections::BTreeMap;
 

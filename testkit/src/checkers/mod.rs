@@ -3,8 +3,7 @@
 //!
 //! [`Run::watched_by`](crate::simulator::Run::watched_by) enables a single checker.
 //!
-//! A parameter `at` is a node's position in `members`. The *history* is the record of all client
-//! requests and their responses. A *ticket* is the number of a request.
+//! A parameter `at` is a node's position in `members`.
 
 mod agreement;
 mod answers;

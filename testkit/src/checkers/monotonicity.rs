@@ -1,7 +1,5 @@
 //! Monotonicity: the snapshot index never decreases, even across restarts. Round, commit index and
 //! applied index never decrease within an incarnation.
-//!
-//! A *round* is the number of a term or a ballot. An *incarnation* is one run of a node's process.
 
 use quorate_consensus_api::{Engine, Index};
 

@@ -1,7 +1,5 @@
 //! FIFO order: the writes of one incarnation of a node appear in the log in the order in which they
 //! were proposed.
-//!
-//! An *incarnation* is one run of a node's process.
 
 use std::collections::BTreeMap;
 

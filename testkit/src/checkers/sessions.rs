@@ -1,8 +1,5 @@
 //! Exactly-once sessions: a command in a session is applied once, however often and on whichever
 //! nodes it is proposed. All responses to the command have the same bytes.
-//!
-//! A *ticket* is the number of a request and of its command. The *ledger* is the simulated state
-//! machine, which records the position of each command.
 
 use bytes::Bytes;
 use quorate_consensus_api::{Error, Payload, StateMachine};

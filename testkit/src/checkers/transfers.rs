@@ -1,8 +1,6 @@
 //! An acknowledged leadership transfer has happened: the target has been the leader, in a
 //! generation no older than that of the request. Without a target, some member has been the leader
 //! in a later round.
-//!
-//! A *generation* is a term or a ballot: a *round* number and a node.
 
 use std::collections::BTreeSet;
 

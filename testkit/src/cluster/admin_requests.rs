@@ -1,8 +1,5 @@
 //! [`AdminRequests`]: the membership changes and leadership transfers that operators have
 //! requested, and their outcomes.
-//!
-//! A *ticket* is the number of a request, in the order of submission. An *incarnation* is one run
-//! of a node's process.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! [`History`]: the requests of clients, and their responses.
-//!
-//! An *incarnation* is one run of a node's process. A *coverage mark* is a named counter of one
-//! kind of event.
 
 use std::collections::BTreeMap;
 

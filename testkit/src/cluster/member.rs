@@ -1,8 +1,5 @@
 //! [`Member`]: one simulated node, with a real replica and a real applier on a simulated disk and
 //! clock.
-//!
-//! A *replica* is a node's logic without its I/O, and the *applier* applies committed entries to
-//! the state machine. *Log time* is the timestamp of an entry, which is equal on all nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,6 +1,4 @@
 //! [`SessionRequests`]: the requests of clients with sessions, and their responses.
-//!
-//! A *ticket* is the number of a request.
 
 use std::collections::BTreeMap;
 

@@ -6,8 +6,7 @@
 //! the process, but not a missing sync. The checks run in one thread, so they do not test guarantee
 //! 4 (Isolated).
 //!
-//! *Records* are the node's own data, such as the applied index, which the database stores beside
-//! the state. The *script* is the log of test entries.
+//! The *script* is the log of test entries.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};

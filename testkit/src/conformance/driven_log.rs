@@ -1,7 +1,5 @@
 //! [`DrivenLog`]: drives a log under test as a node would. [`LogLocation`] opens and reopens that
 //! log.
-//!
-//! A *lazy* batch holds only hints, and needs no sync.
 
 use std::future::poll_fn;
 use std::time::Duration;

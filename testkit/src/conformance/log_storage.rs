@@ -3,9 +3,6 @@
 //!
 //! Each function takes `fresh`, which creates a new, empty location and returns a function that
 //! opens the log there. A check drops a log before it reopens the log.
-//!
-//! A *lazy* batch holds only hints, and needs no sync. The *watermark* is a stored hint of the
-//! commit index. A *store ID* is the random number that identifies a log, and so its disk.
 
 use bytes::Bytes;
 use quorate_consensus_api::{

@@ -1,8 +1,8 @@
 //! [`Script`]: a log with the user's commands, which the suites of state machines apply through the
 //! node's [`Applier`].
 //!
-//! *Log time* is the timestamp of an entry, which is equal on all nodes. A *version agreement* is
-//! the entry at which all members switch to a version of the state machine.
+//! A *version agreement* is the entry at which all members switch to a version of the state
+//! machine.
 
 use std::fmt::Display;
 use std::ops::Range;

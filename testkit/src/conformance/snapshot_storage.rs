@@ -2,8 +2,6 @@
 //!
 //! A snapshot storage is obtained from a log. So each function takes `fresh`, which creates a new,
 //! empty location and returns a function that opens the log there.
-//!
-//! A snapshot's *mark* is its last index, with the term and the membership at that index.
 
 use bytes::Bytes;
 use quorate_consensus_api::{

@@ -3,8 +3,6 @@
 //! Each function takes `make`, which returns the unattached transports of nodes 1, 2 and 3, and
 //! runs in the caller's runtime. A transport may lose frames, so frames that must arrive are sent
 //! repeatedly.
-//!
-//! A *lane* is a priority class of frames, with its own queue.
 
 use std::time::Duration;
 

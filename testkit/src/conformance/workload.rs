@@ -1,8 +1,5 @@
 //! Test data for the suites: entries, and sequences of batches with all operations that an engine
 //! may use.
-//!
-//! A *round* is the number of a term or a ballot. A snapshot's *mark* is its last index, with the
-//! term and the membership at that index. The *watermark* is a stored hint of the commit index.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{

@@ -1,8 +1,5 @@
 //! [`Audited`]: a group storage with a model of each of its logs. A log is compared with its model
 //! whenever it is opened.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. A *store
-//! ID* is the random number that identifies a log, and so its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;

@@ -1,8 +1,5 @@
 //! Simulated clients. Each client sends one request to one replica, and adds the response to the
 //! group's history.
-//!
-//! A *group* is one of several replicated logs in a process. Its *history* records the requests and
-//! the applied commands for the checkers.
 
 use std::pin::pin;
 use std::time::Duration;

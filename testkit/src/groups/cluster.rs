@@ -1,8 +1,4 @@
 //! [`Cluster`]: simulated hosts with their groups, polled by the checkers.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
-//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them. A *coverage
-//! mark* is a named counter of one kind of event.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,6 +1,4 @@
 //! The coverage marks that a sample of runs of many groups must hit.
-//!
-//! A *coverage mark* is a named counter of one kind of event.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,5 @@
 //! [`run_degraded`]: groups on hosts with thin links or a small disk, whose writes must succeed in
 //! time meanwhile.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*.
 
 use std::time::Duration;
 

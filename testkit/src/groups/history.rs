@@ -1,7 +1,4 @@
 //! [`History`]: the commands that one group has applied, and the responses that its clients got.
-//!
-//! A *group* is one of several replicated logs in a process. The *ledger* is the simulated state
-//! machine, which records the position of each command.
 
 use std::collections::BTreeMap;
 

@@ -3,9 +3,6 @@
 //! Most are liveness properties: a bad condition must end within a number of election timeouts.
 //! Their timers restart whenever the group's faults change, and do not run while the faults allow
 //! no progress.
-//!
-//! A *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them. A
-//! *generation* is a term or a ballot: a *round* number and a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

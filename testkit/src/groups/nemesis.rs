@@ -1,7 +1,6 @@
 //! [`run`]: random clients and the nemesis, followed by the recovery phase.
 //!
-//! The *nemesis* injects random faults. The *recovery phase* is the last part of a run, in which no
-//! faults are injected. A *coverage mark* is a named counter of one kind of event.
+//! The *nemesis* injects random faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! Group faults and operator actions on a [`Cluster`].
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
-//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them.
 
 use std::time::Duration;
 

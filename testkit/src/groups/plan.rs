@@ -1,7 +1,4 @@
 //! [`Plan`]: the machines, groups, options and faults of one run.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
-//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

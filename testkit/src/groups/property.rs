@@ -1,7 +1,4 @@
 //! [`Property`]: the safety and liveness properties of every group.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
-//! *quiescent* group is idle and sends no heartbeats. A *generation* is a term or a ballot.
 
 use std::fmt;
 

@@ -1,7 +1,4 @@
 //! The recovery phase: faults stop, all groups must converge, and the histories are checked.
-//!
-//! A group's *history* records its requests and its applied commands. A *quiescent* group is idle
-//! and sends no heartbeats.
 
 use std::time::Duration;
 

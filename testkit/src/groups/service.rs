@@ -1,7 +1,5 @@
 //! [`Service`]: the program of every process. It runs a host, and the replicas that the operator
 //! has placed on that host.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*.
 
 use std::collections::BTreeMap;
 use std::fmt;

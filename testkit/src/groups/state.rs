@@ -1,8 +1,5 @@
 //! [`ClusterState`]: the operator's decisions and the checkers' observations. It survives every
 //! crash.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. *Host
-//! heartbeats* replace the heartbeats of idle groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

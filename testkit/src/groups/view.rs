@@ -1,7 +1,4 @@
 //! [`View`]: the state of one group at one moment, as seen by an observer of all machines.
-//!
-//! A *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them. A
-//! *generation* is a term or a ballot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

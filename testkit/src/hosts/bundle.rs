@@ -1,8 +1,5 @@
 //! Parses the bundles in which hosts exchange the frames of their groups. `transport-tcp/FORMAT.md`
 //! specifies the encoding.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. A
-//! *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

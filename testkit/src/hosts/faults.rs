@@ -1,6 +1,4 @@
 //! [`Fault`]: scripted and random faults of machines and of the network.
-//!
-//! The *recovery phase* is the last part of a run, in which no faults are injected.
 
 use std::time::Duration;
 

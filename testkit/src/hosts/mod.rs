@@ -1,8 +1,7 @@
 //! A deterministic simulator of processes, each with many replicas on one disk. It runs the real
 //! host, and any async code on top of it.
 //!
-//! A *host* runs replicas of many consensus groups in one process. A *machine* is a disk, a wall
-//! clock, and at most one running process.
+//! Each simulated machine has a disk, a wall clock, and at most one running process.
 //!
 //! Each process has its own tokio runtime, without tokio's time and I/O drivers. It gets a
 //! [clock](SimulatedClock), a [transport](SimulatedTransport), and a [storage](SlowStorage) on your

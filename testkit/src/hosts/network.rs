@@ -1,7 +1,5 @@
 //! [`SimulatedTransport`] and its connections. As with TCP, each node sends on its own connections,
 //! and detects a broken connection late.
-//!
-//! An *incarnation* is one run of a node's process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

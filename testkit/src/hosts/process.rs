@@ -1,6 +1,4 @@
 //! [`Process`]: the simulator's interface for code that runs in a simulated process.
-//!
-//! The *journal* is the text log of a run.
 
 use std::fmt::{self, Display};
 use std::future::poll_fn;

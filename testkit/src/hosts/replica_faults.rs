@@ -1,7 +1,5 @@
 //! [`ReplicaFaults`]: faults of single replicas, for programs that start and remove their groups
 //! themselves.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

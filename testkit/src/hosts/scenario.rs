@@ -1,6 +1,4 @@
 //! [`Scenario`]: the runner that advances a [`Simulation`] with clients, faults and checkers.
-//!
-//! A *coverage mark* is a named counter of one kind of event.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,6 +1,4 @@
 //! [`Scheduler`]: the event queue, the fault schedule and the journal of a simulation of processes.
-//!
-//! The *journal* is the text log of a run. An *incarnation* is one run of a node's process.
 
 use std::fmt::Display;
 use std::hash::{DefaultHasher, Hash, Hasher};

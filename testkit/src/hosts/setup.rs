@@ -1,7 +1,4 @@
 //! [`Setup`]: the machines of a simulation, and their behaviour without faults.
-//!
-//! The *recovery phase* is the last part of a run, in which no faults are injected. The *journal*
-//! is the text log of a run.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! [`Simulation`]: the machines, the network and the event loop.
-//!
-//! The *journal* is the text log of a run.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};

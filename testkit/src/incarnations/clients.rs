@@ -1,6 +1,4 @@
 //! Clients. They outlive incarnations, and keep a session until a replica reports it as expired.
-//!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use bytes::BytesMut;
 use quorate_consensus_api::{ChangeCursor, ChangePosition, Error, Payload, SessionId, SessionOp};

@@ -1,6 +1,4 @@
 //! [`History`]: the single sequence of states that the replicas of an incarnation may pass through.
-//!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,4 @@
 //! [`Machine`]: a list of values that reports each change to the checkers.
-//!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use std::io::Read;
 

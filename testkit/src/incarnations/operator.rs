@@ -1,7 +1,5 @@
 //! The operator: bootstraps, extends, backs up and deletes each incarnation, and makes and corrects
 //! mistakes.
-//!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use quorate_consensus_api::NodeId;
 

@@ -1,7 +1,5 @@
 //! [`Incarnations`]: advances time with clients and random faults, and checks the properties
 //! meanwhile.
-//!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use std::time::Duration;
 

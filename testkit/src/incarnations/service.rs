@@ -1,7 +1,6 @@
 //! The program of every process: a host that executes the operator's jobs.
 //!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion. A *job* is a
-//! deletion, a backup or a restore of the host's log.
+//! A *job* is a deletion, a backup or a restore of the host's log.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! [`World`]: the state that outlives the processes: the operator's jobs, the backups, the clients,
 //! and the checkers' records.
-//!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use std::collections::BTreeMap;
 

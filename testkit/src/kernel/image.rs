@@ -1,6 +1,4 @@
 //! [`Image`]: the complete contents of a log, as a plain value.
-//!
-//! The *watermark* is a stored hint of the commit index.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

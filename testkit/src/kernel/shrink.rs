@@ -1,6 +1,4 @@
 //! [`Shrinker`]: a greedy search for a simpler plan that fails in the same way.
-//!
-//! A *plan* holds the seed and the other parameters of a run.
 
 /// Maximum number of bisection steps in one call of [`Shrinker::minimize`].
 const BISECTIONS_MAX: u32 = 12;

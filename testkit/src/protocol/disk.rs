@@ -1,6 +1,4 @@
 //! [`EngineDisk`]: the submitted and the durable writes of a bare engine.
-//!
-//! A *bare* engine is the consensus protocol alone, without a node around it.
 
 use quorate_consensus_api::{Batch, Entry, EntryRange, Index, WriteSeq};
 

@@ -7,9 +7,6 @@
 //! accessible. Use the [`workbench`](crate::workbench) for thousands of generated choices.
 //!
 //! The methods panic if an invariant is violated, or if a test requests something impossible.
-//!
-//! A *bare* engine is the consensus protocol alone, without a node around it. A *generation* is a
-//! term or a ballot: a *round* number and a node.
 
 mod disk;
 mod links;

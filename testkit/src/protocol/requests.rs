@@ -1,6 +1,4 @@
 //! The methods of [`Cluster`] that submit requests and inspect members.
-//!
-//! A *generation* is a term or a ballot: a *round* number and a node.
 
 use bytes::Bytes;
 use quorate_consensus_api::{

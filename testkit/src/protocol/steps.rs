@@ -1,7 +1,4 @@
 //! Steps an engine, executes its effects, and checks the invariants.
-//!
-//! A *generation* is a term or a ballot: a *round* number and a node. A log with *holes* may lack
-//! entries below its last entry, as in Paxos.
 
 use quorate_consensus_api::{
     After, Batch, Engine, Entry, Event, Generation, Index, NodeId, Op, Outgoing, Sent,

@@ -4,8 +4,6 @@
 //! A crash loses a random suffix of the log's queued batches. It also replaces the database's files
 //! with an image, so that the destructor of the database has no effect. A killed process leaves the
 //! current image. A power loss leaves any image since the last flush.
-//!
-//! An *image* is a copy of the database's files at one time.
 
 use std::io;
 use std::path::{Path, PathBuf};

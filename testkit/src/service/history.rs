@@ -1,9 +1,5 @@
 //! [`History`]: the commands, responses and states of all replicas. Each record is compared with
 //! the earlier records of its log position.
-//!
-//! The *earlier program* is the release that a rolling upgrade starts from. The *agreed version* is
-//! the state machine version that all members have switched to. An *outbox* is a queue of events in
-//! the replicated state, for delivery to another system.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};

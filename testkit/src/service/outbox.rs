@@ -1,7 +1,5 @@
 //! [`Receiver`]: the system that a service delivers its outbox to. It checks the order of the
 //! events and the fencing tokens.
-//!
-//! An *outbox* is a queue of events in the replicated state, for delivery to another system.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

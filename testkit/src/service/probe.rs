@@ -1,8 +1,5 @@
 //! [`Probe`]: wraps the user's state machine, and reports its commands, responses and states to the
 //! [`History`].
-//!
-//! The *agreed version* is the state machine version that all members have switched to. *Log time*
-//! is the timestamp of an entry, which is equal on all nodes.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

@@ -3,8 +3,7 @@
 //! The restored state joins the recorded states. The final replay of all commands compares it with
 //! the state at the same position.
 //!
-//! An *image* is a copy of the database's files at one time. *Log time* is the timestamp of an
-//! entry, which is equal on all nodes.
+//! An *image* is a copy of the database's files at one time.
 
 use std::error::Error;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Simulated operators. They add, promote and remove members, and transfer leadership, while faults
 //! are injected.
 //!
-//! A parameter `at` is a node's position in `members`. A *ticket* is the number of a request.
+//! A parameter `at` is a node's position in `members`.
 
 use std::time::Duration;
 

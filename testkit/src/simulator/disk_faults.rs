@@ -4,8 +4,6 @@
 //!
 //! A parameter `at` is a node's position in `members`. The *bootstrap* is the first start of a
 //! cluster, in which the initial members record each other's disks.
-//!
-//! A *coverage mark* is a named counter of one kind of event.
 
 use std::time::Duration;
 

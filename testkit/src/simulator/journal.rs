@@ -1,7 +1,5 @@
 //! Journal entries for the events of a replica: role changes, commits, writes, snapshots and
 //! responses.
-//!
-//! The *journal* is the text log of a run. A *generation* is a term or a ballot.
 
 use quorate_consensus_api::{Batch, EngineStatus, Index, NodeId, Op, Time, WriteSeq};
 

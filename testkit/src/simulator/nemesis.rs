@@ -1,8 +1,7 @@
 //! The nemesis: injects crashes, partitions, pauses, and faults of clocks, connections and disks. A
 //! new kind of fault needs a variant of [`Fault`], a rate in `Faults`, and a mark in `coverage`.
 //!
-//! A parameter `at` is a node's position in `members`. A *coverage mark* is a named counter of one
-//! kind of event.
+//! A parameter `at` is a node's position in `members`.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Handles the events of a node, and executes the outputs of its replica. This module takes the
 //! place of the node's driver.
 //!
-//! A *replica* is a node's logic without its I/O, which the *driver* performs. A parameter `at` is
-//! a node's position in `members`. An *incarnation* is one run of a node's process.
+//! A parameter `at` is a node's position in `members`.
 
 use std::time::Duration;
 

@@ -1,10 +1,5 @@
 //! [`Placement`]: the options of leader placement in a run, and the distances that give it a reason
 //! to move the leader.
-//!
-//! *Leader placement* moves leadership to a preferred member: by *rank*, which is the zone and then
-//! the priority, or by latency.
-//!
-//! A *coverage mark* is a named counter of one kind of event.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Permanent shutdown of removed members. An operator may shut a member down as soon as its removal
 //! is acknowledged.
-//!
-//! A *ticket* is the number of the admin request that removed the member.
 
 use std::time::Duration;
 

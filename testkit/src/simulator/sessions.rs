@@ -1,7 +1,5 @@
 //! Simulated clients with sessions. They send each command several times to random nodes: while an
 //! earlier attempt is in flight, and sometimes after the response.
-//!
-//! A *ticket* is the number of a request, which all its attempts share.
 
 use std::time::Duration;
 

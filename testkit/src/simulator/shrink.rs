@@ -1,6 +1,4 @@
 //! [`shrink`]: simplifies a failing plan for as long as it violates the same property.
-//!
-//! A *plan* holds the seed and the other parameters of a run.
 
 use super::faults::KINDS;
 use super::{Faults, Plan, Violation};

@@ -1,7 +1,4 @@
 //! [`Workload`]: your own state machine on the simulated nodes, with its clients and checkers.
-//!
-//! The *recovery phase* is the last part of a run, in which no faults are injected. A *coverage
-//! mark* is a named counter of one kind of event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

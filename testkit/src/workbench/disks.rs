@@ -1,7 +1,6 @@
 //! The methods of [`Workbench`] that prepare disks, and take and transfer snapshots.
 //!
-//! A *round* is the number of a term or a ballot. The *hard state* is an engine's stored round with
-//! its vote or promise.
+//! The *hard state* is an engine's stored round with its vote or promise.
 
 use quorate_consensus_api::{Engine, Entry, Generation, Index, NodeId, Op, SnapshotMark};
 

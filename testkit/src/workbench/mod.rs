@@ -3,8 +3,6 @@
 //!
 //! The choices can be [random](Workbench::chance), exhaustive ([`search`]), or scripted
 //! ([`transcript`](crate::transcript)). A list of choices determines a run, and replays it.
-//!
-//! A *bare* engine is the consensus protocol alone, without a node around it.
 
 mod choice;
 mod disks;

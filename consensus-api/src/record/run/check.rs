@@ -1,8 +1,5 @@
 //! Verifies the checksums of an encoded run in place, even if this version cannot interpret the
 //! entries.
-//!
-//! A *run* encodes consecutive entries: a full record for the first entry, then a short delta
-//! record for each following entry.
 
 use super::{DELTA_HEADER_BYTES, TRAILING_BYTES, TRUNCATED};
 use crate::record::{CHECKSUMMED_FROM, HEADER_BYTES, RecordError};

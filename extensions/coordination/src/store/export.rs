@@ -1,6 +1,4 @@
 //! [`Export`]: reads out the keys and their history, for migration to another kind of store.
-//!
-//! The *history* holds the events of past revisions until they are compacted.
 
 use std::sync::Arc;
 

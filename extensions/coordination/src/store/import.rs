@@ -1,6 +1,4 @@
 //! [`Import`]: builds a store from the history of another kind of store.
-//!
-//! The *history* holds the events of past revisions until they are compacted.
 
 use std::mem;
 use std::sync::Arc;

@@ -9,8 +9,7 @@
 //! Holders cannot renew while the cluster stalls. After a stall, no lease ends for [`GRACE`]. A
 //! stall that is longer than an election does not count at all.
 //!
-//! The *lease clock* is the replicated clock by which leases expire. Each grant or renewal has a
-//! *serial number* that is local to the member.
+//! Each grant or renewal has a *serial number* that is local to the member.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

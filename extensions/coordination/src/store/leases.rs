@@ -1,6 +1,6 @@
 //! [`Leases`]: the replicated lease table, with expiry times and attached keys.
 //!
-//! **A lease never expires early.** Leases use a replicated *lease clock*, which is independent of
+//! **A lease never expires early.** Leases use a replicated lease clock, which is independent of
 //! wall clocks. A member reads the lease clock, waits on its monotonic clock, and proposes to raise
 //! the lease clock to the sum ([`keep_time`](crate::keep_time)). The lease clock therefore runs no
 //! faster than the fastest monotonic clock, regardless of the number of proposers and the delay of
@@ -19,8 +19,6 @@
 //!
 //! A client counts the TTL from the time at which it sent the renewal, because the response may be
 //! delayed.
-//!
-//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use std::time::Duration;
 

@@ -1,8 +1,4 @@
 //! [`Store`]: the replicated state machine.
-//!
-//! The *lease clock* is the replicated clock by which leases expire. *Log time* is the timestamp of
-//! a log entry, which is equal on all replicas. The *history* holds the events of past revisions
-//! until they are compacted.
 
 pub(crate) mod export;
 mod format;

@@ -1,7 +1,5 @@
 //! [`Dispatcher`]: delivers each change to the matching watches. Runs on the apply path and never
 //! waits for a watch.
-//!
-//! The *history* holds the events of past revisions until they are compacted.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};

@@ -1,6 +1,4 @@
 //! [`Watches`]: change notifications. *Patterns of Distributed Systems*, "State Watch".
-//!
-//! The *history* holds the events of past revisions until they are compacted.
 
 pub(crate) mod dispatcher;
 mod index;

@@ -1,6 +1,4 @@
 //! [`Task`]: runs the [`Autopilot`] alongside a node, and executes its steps.
-//!
-//! The *autopilot* chooses the leader's membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,8 +1,5 @@
 //! The steps of the [`Autopilot`] that choose the voters: their number, their zones, and the
 //! successors of voters that stop.
-//!
-//! A *standby* is a learner that has caught up, and so can take the vote of a voter. A machine's
-//! *profile* holds its settings.
 
 use std::cmp::Reverse;
 

@@ -1,9 +1,5 @@
 //! [`PartitionsAdmin`]: administers partitions of any state machine, in the same process or through
 //! the client ports of the hosts.
-//!
-//! A *host* is a process that runs replicas of many consensus groups. The *map* is the replicated
-//! record of each partition's keys and hosts. A *draining* host gets no new replicas, and its
-//! replicas are to be moved away.
 
 pub(crate) mod protocol;
 mod remote;

@@ -1,9 +1,4 @@
 //! [`AdminRequest`]: the requests of operators on the client port.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. An *image* is a
-//! partition's state at one point of its log. An *export* is an image that a host keeps while a
-//! backup reads it. A *span* is a partition's key range or hash slot. An *impediment* is a reason
-//! why a partition with a leader refuses requests.
 
 use bytes::Bytes;
 use quorate_client::{ExtensionRequest, Permission};

@@ -1,8 +1,4 @@
 //! [`AdminService`]: executes the requests of operators on a host.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. An *image* is a
-//! partition's state at one point of its log. An *export* is an image that a host keeps while a
-//! backup reads it.
 
 use bytes::Bytes;
 use quorate_client::{Extension, Permission};

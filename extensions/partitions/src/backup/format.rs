@@ -14,9 +14,6 @@
 //! [`Record`] are encoded with postcard, in at most 33 MiB each. The numbers of the records are
 //! `End` 0, `Image` 1, `Chunk` 2, `Span` 3 and `Rows` 4. The spans of a backup must cover every key
 //! exactly once.
-//!
-//! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
-//! at one point of its log. A *span* is a partition's key range or hash slot.
 
 use std::collections::BTreeSet;
 

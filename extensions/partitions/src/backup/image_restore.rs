@@ -4,10 +4,6 @@
 //! Opening the first partition is the commit point. Until then no partition serves restored data,
 //! and the restore can be aborted. From then on all data is loaded, and a repetition only opens the
 //! remaining partitions.
-//!
-//! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
-//! at one point of its log. A *span* is a partition's key range or hash slot. A *cut* is a key at
-//! which one range ends and the next begins.
 
 use quorate_consensus_api::Payload;
 use quorate_consensus_api::internal::{Explain, Explanation};

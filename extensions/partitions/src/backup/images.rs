@@ -1,8 +1,5 @@
-//! Backup and restore of plain partitions. The backup holds an *image* of each partition: its state
+//! Backup and restore of plain partitions. The backup holds an image of each partition: its state
 //! at one point of its log.
-//!
-//! *Plain* partitions are those that hold no transactional table. An *export* is an image that a
-//! host keeps while a backup reads it.
 
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 

@@ -5,9 +5,6 @@
 //! backup, and [`Partitions::restore`](crate::Partitions::restore) restores a backup.
 //! [`PartitionsAdmin`](crate::PartitionsAdmin) does the same from another process. A table of
 //! `quorate-transactions` has its own methods, and uses the same format.
-//!
-//! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
-//! at one point of its log. A *span* is a partition's key range or hash slot.
 
 pub(crate) mod format;
 mod image_restore;

@@ -1,16 +1,12 @@
 //! The restore of plain partitions and of tables. A [`RestoreTarget`] provides the steps that
 //! depend on the kind of state.
 //!
-//! 1. *Stop* every partition: it must be empty, and then serves nothing.
+//! 1. Stop every partition: it must be empty, and then serves nothing.
 //! 2. Split the ranges at the backup's boundaries, and spread the empty partitions over the hosts.
-//! 3. *Load* the records of the verified backup.
-//! 4. *Serve*, if the partitions hold all that was loaded.
+//! 3. Load the records of the verified backup.
+//! 4. Serve, if the partitions hold all that was loaded.
 //!
 //! Every step is idempotent, so an interrupted restore can be repeated.
-//!
-//! *Plain* partitions are those that hold no transactional table. An *image* is a partition's state
-//! at one point of its log. A *span* is a partition's key range or hash slot. A *cut* is a key at
-//! which one range ends and the next begins.
 
 use std::collections::BTreeSet;
 use std::io::SeekFrom;

@@ -3,9 +3,7 @@
 //! A call records its change in the map, and then only waits. The change completes even if the
 //! caller is cancelled or its host fails.
 //!
-//! The *map* is the replicated record of each partition's keys and hosts. A *draining* host gets no
-//! new replicas, and its replicas are to be moved away. A host has *synced* the map once the map's
-//! log has recorded the host's start.
+//! A host has *synced* the map once the map's log has recorded the host's start.
 
 use std::sync::Arc;
 

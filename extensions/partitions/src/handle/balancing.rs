@@ -1,7 +1,4 @@
 //! The report of the cluster, rebalancing plans and leadership transfers, from any host.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *quiescent* group is
-//! idle, and sends no heartbeats.
 
 use quorate_consensus_api::{GroupId, NodeId};
 

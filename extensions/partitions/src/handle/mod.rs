@@ -1,7 +1,4 @@
 //! [`Partitions`]: the public handle of one host's partitions, with its commands and queries.
-//!
-//! A *host* is a process that runs replicas of many consensus groups. The *map*, the state of group
-//! 0, records each partition's keys and hosts. A *span* is a partition's key range or hash slot.
 
 mod administration;
 mod balancing;

@@ -1,6 +1,4 @@
 //! The unsafe recovery of the map and of partitions that have permanently lost their quorums.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts.
 
 use quorate_consensus_api::NodeId;
 

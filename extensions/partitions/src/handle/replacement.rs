@@ -1,9 +1,5 @@
 //! The replacement of a dead host by a host with a new id, and the wait between the hosts of a
 //! rolling restart.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. A *draining* host gets
-//! no new replicas, and its replicas are to be moved away. The *reconciler* is the task that
-//! executes the splits and moves in the map.
 
 use std::collections::BTreeSet;
 

@@ -3,10 +3,6 @@
 //! A progress report may arrive twice, or long after another host has sent the same report. Each
 //! report therefore names its subject, and has no effect unless the map still waits for exactly
 //! that report.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
-//! *draining* host gets no new replicas, and its replicas are to be moved away. A *cut* is a key at
-//! which one range ends and the next begins.
 
 use quorate_consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,4 @@
 //! [`Layout`]: the initial partitions and hosts of a cluster.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *cut* is a key at which
-//! one range ends and the next begins.
 
 use quorate_consensus_api::{Membership, NodeId, OptionError};
 use serde::{Deserialize, Serialize};

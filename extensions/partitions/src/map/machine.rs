@@ -1,9 +1,5 @@
 //! [`MapMachine`]: the state machine of group 0, and [`LatestMap`], through which it publishes the
 //! map on its host.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. The
-//! *agreed version* is the state machine version that all members of a group support. A *lineage*
-//! is the part of the cluster ID that a recovery of the map keeps.
 
 use std::io::Read;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,8 +1,4 @@
 //! [`Map`]: the keys and hosts of each group. It is the state of group 0.
-//!
-//! A *host* is a process that runs replicas of many consensus groups. A *group* is the consensus
-//! group of a partition or of the map. A *cut* is a key at which one range ends and the next
-//! begins.
 
 pub(crate) mod change;
 pub(crate) mod layout;
@@ -29,6 +25,9 @@ use crate::span::{Span, slot_of};
 const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
 
 /// A version of the partition map. *Patterns of Distributed Systems*, "Consistent Core".
+///
+/// The *map* is the replicated record of each partition's keys and hosts. Its *epoch* rises with
+/// each change. Each recovery of the map from a lost quorum begins a new *generation*.
 ///
 /// Every key has exactly one partition in the map; the map is empty until the first host has
 /// started. A map may be stale: only a group's own log determines which keys the group serves.

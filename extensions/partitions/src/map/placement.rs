@@ -1,7 +1,4 @@
 //! [`Placement`]: the hosts of one group's replicas, and the group's lifecycle stage.
-//!
-//! A *host* is a process that runs replicas of many consensus groups. The *map* records each
-//! partition's keys and hosts, and its *epoch* rises with each change.
 
 use std::fmt;
 

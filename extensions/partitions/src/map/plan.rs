@@ -1,6 +1,4 @@
 //! [`Move`]: the unit of a rebalancing plan.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts.
 
 use std::fmt;
 

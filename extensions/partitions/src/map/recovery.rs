@@ -3,10 +3,6 @@
 //!
 //! Between `Begin` and `End` no split or move begins, and no host removes a log. The map may then
 //! list groups that no partition names.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. Each
-//! recovery of the map from a lost quorum begins a new *generation* of the map. A *frozen* group
-//! has lost its quorum, and its *survivors* are its remaining replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,4 @@
 //! [`holds_map`]: recognizes a stopped host of partitions by its group 0.
-//!
-//! The *map* records each partition's keys and hosts.
 
 use std::sync::Arc;
 

@@ -1,7 +1,5 @@
 //! [`Zones`]: the zones of the initial hosts, and the initial layout that spreads each group over
 //! them.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 

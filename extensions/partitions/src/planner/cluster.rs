@@ -1,8 +1,4 @@
 //! [`Cluster`]: the planner's input, indexed by host and by group.
-//!
-//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. The *map*
-//! is the replicated record of each partition's keys and hosts. A *report* is the collected state
-//! of all hosts and replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,5 @@
 //! [`Decisions`]: the planner's output. It holds the actions, and the reasons why the planner does
 //! not do more.
-//!
-//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A
-//! *draining* host gets no new replicas, and its replicas are to be moved away.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -4,10 +4,6 @@
 //! The driver has no essential state. The map records each split, move and replacement before it
 //! begins, so the next leader of the map finds the work in progress there, and counts it towards
 //! the rate limits.
-//!
-//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. The *map*
-//! is the replicated record of each partition's keys and hosts. A *report* is the collected state
-//! of all hosts and replicas.
 
 use std::sync::Arc;
 

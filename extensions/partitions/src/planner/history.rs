@@ -2,9 +2,6 @@
 //!
 //! The history is not replicated. A new leader of the map starts with an empty history, which only
 //! delays the replacement of a dead host, and retries failed actions earlier.
-//!
-//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. The *map*
-//! is the replicated record of each partition's keys and hosts.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -1,7 +1,4 @@
 //! Balances the number of partitions that each host leads, within the ranks of leader placement.
-//!
-//! A host's *rank* is its preference as a leader, by priority and zone. A *draining* host gets no
-//! new replicas, and its replicas are to be moved away.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,10 +11,6 @@
 //! 5. The sum of the squares of the hosts' loads.
 //! 6. The number of leaders on draining hosts.
 //! 7. The sum of the squares of the hosts' leader counts.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *report* is the
-//! collected state of all hosts and replicas. A *draining* host gets no new replicas, and its
-//! replicas are to be moved away.
 
 mod cluster;
 mod decision;

@@ -1,8 +1,4 @@
 //! [`Plan`]: all replica moves that the planner would make, for an operator to review and run.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *draining* host gets no
-//! new replicas, and its replicas are to be moved away. A *report* is the collected state of all
-//! hosts and replicas.
 
 use std::collections::BTreeMap;
 use std::fmt;

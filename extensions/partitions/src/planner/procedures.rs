@@ -1,7 +1,4 @@
 //! The procedures by which the planner acts on groups that have no replica on its own host.
-//!
-//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A
-//! *procedure* is an idempotent RPC between hosts.
 
 use quorate_consensus_api::{GroupId, NodeId};
 use quorate_node::internal::NodeInternals;

@@ -3,9 +3,6 @@
 //!
 //! A host's *load* is the sum of the weights of its replicas. A host without a zone shares a zone
 //! with no other host.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. A *draining* host gets
-//! no new replicas, and its replicas are to be moved away.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

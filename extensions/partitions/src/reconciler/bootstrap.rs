@@ -1,9 +1,5 @@
 //! Bootstrap of new groups. A group starts only once all its initial members have reached each
 //! other, so it gets no keys until each of them has the first entry.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *span* is a partition's
-//! key range or hash slot. A *draining* host gets no new replicas, and its replicas are to be moved
-//! away.
 
 use futures::future::join_all;
 use quorate_consensus_api::{GroupId, NodeId};

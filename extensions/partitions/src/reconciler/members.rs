@@ -1,8 +1,5 @@
 //! Replica moves: changes a group's membership to match the map, one change at a time. New replicas
 //! become voters before old replicas are removed.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. The *epoch* of the map
-//! rises with each change. A *store ID* is a random number that identifies a replica's log.
 
 use quorate_consensus_api::{GroupId, Membership, NodeId};
 use quorate_node::StoreRefusal;

@@ -5,9 +5,6 @@
 //! next leader therefore continues after any crash, and the steps that a deposed leader repeats
 //! have no effect. So a leaderless engine needs no election either: its first reachable voter
 //! counts as the leader, and two such voters may execute a job at the same time.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. A group *opens* when
-//! it starts to serve its keys.
 
 mod bootstrap;
 mod members;

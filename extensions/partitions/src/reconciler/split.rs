@@ -1,17 +1,12 @@
 //! The steps of a split after its new group is bootstrapped: seal, transfer, release, report.
 //!
-//! The *upper half* is the state of the keys from the split key on. To *seal* it, the old group
-//! stops serving those keys, and keeps their state. To *release* it, the old group drops that state
-//! once the new group has it. The upper half is in a group's log at all times.
+//! The old group drops the state of the keys from the split key on only once the new group has it.
+//! So this *upper half* is in a group's log at all times.
 //!
 //! A split on disk is *abandoned* if a page cannot be encoded, or if a host has no disk space for
 //! the upper half: the new group declines the upper half, the old group unseals it, and the map
 //! drops the new group. Routers also try the new group, so the old group must not unseal while the
 //! new group may still open.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *page* is a command
-//! that inserts some consecutive keys into a database. The *responses* are the records by which a
-//! shard detects retried commands.
 
 use std::pin::pin;
 

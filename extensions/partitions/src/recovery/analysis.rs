@@ -5,11 +5,6 @@
 //! groups have completed, and the survivor of a group may lack splits that the map has recorded.
 //! Two facts decide: a group's first key never changes, and of two groups with the same first key
 //! the group with the higher id has replaced the other.
-//!
-//! An *inventory* lists the logs and keys of the replicas on all live hosts. A *span* is a
-//! partition's key range or hash slot. A split *seals* the keys that move (the *half*): the old
-//! group keeps them, but stops serving them. A *frozen* group has lost its quorum, and its
-//! *survivors* are its remaining replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,9 +1,4 @@
 //! The planning and the execution of a recovery, on the operator's host.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. Each recovery of the
-//! map from a lost quorum begins a new *generation* of the map. An *inventory* lists the logs and
-//! keys of the replicas on all live hosts. A *frozen* group has lost its quorum, and its
-//! *survivors* are its remaining replicas.
 
 use futures::{StreamExt, stream};
 use quorate_consensus_api::{GroupId, NodeId};

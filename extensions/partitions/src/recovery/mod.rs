@@ -12,9 +12,6 @@
 //!
 //! Each step follows from the map and a new inventory, so a repeated call continues an interrupted
 //! recovery. The old groups never serve again: their ids are in no later map.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. Each recovery of the map
-//! from a lost quorum begins a new *generation* of the map.
 
 mod analysis;
 pub(crate) mod execution;

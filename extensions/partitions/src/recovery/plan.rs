@@ -1,6 +1,4 @@
 //! [`RecoveryPlan`]: the groups that an unsafe recovery rebuilds, and the data that it may lose.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change.
 
 use std::fmt;
 

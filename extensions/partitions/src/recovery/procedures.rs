@@ -1,8 +1,4 @@
 //! The RPCs of a recovery.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
-//! *store ID* is a random number that identifies a replica's log. A split *seals* the keys that
-//! move (the *half*): the old group keeps them, but stops serving them.
 
 use futures::future::join_all;
 use quorate_consensus_api::{Generation, GroupId, Index, Membership, NodeId, StateMachine};

@@ -1,8 +1,5 @@
 //! [`ReplicaInventory`]: the replicas of all live hosts, and the groups that they can no longer
 //! give a quorum.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *store ID* is a random
-//! number that identifies a replica's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! [`RemoteBuilder`]: configures a remote client, and connects it.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,7 +1,4 @@
 //! [`RemotePartitions`]: the public handle of a remote client, with its commands and queries.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *span* is a partition's
-//! key range or hash slot.
 
 use std::fmt;
 use std::future::ready;

@@ -1,9 +1,7 @@
 //! [`Directory`]: what a remote client knows about the cluster, and the choice of the host for each
 //! attempt. It does no I/O.
 //!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
-//! *host* is a process that runs replicas of partitions. A *probe* asks a host for its
-//! `Description`: its ID, its limits and its map.
+//! The client probes a host by asking for its `Description`: its ID, its limits and its map.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

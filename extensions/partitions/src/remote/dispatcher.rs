@@ -1,8 +1,5 @@
 //! [`Dispatcher`]: sends a remote client's requests to hosts, retries them, and keeps the client's
 //! [`Directory`] current.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. Each
-//! recovery of the map from a lost quorum begins a new *generation* of the map.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! Any host routes any request, so a client is correct with any map and with any reachable host.
 //! The client's map, its addresses and its leader hints only save the hop between hosts.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts.
 
 pub(crate) mod builder;
 pub(crate) mod client;

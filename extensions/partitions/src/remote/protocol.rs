@@ -1,8 +1,5 @@
 //! The messages between remote clients and hosts. Their versions may differ: add variants at the
 //! end, and change nothing else.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
-//! *span* is a partition's key range or hash slot.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,4 @@
 //! [`Service`]: executes the requests of remote clients on a host.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. Each
-//! recovery of the map from a lost quorum begins a new *generation* of the map.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! The methods of [`Partitions`] that serve remote clients and operators on a client listener.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts.
 
 use std::io;
 use std::sync::Arc;

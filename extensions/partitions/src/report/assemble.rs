@@ -1,8 +1,6 @@
 //! Combines a map and the hosts' samples into a [`Report`]. A pure function.
 //!
-//! The *map* is the replicated record of each partition's keys and hosts. An *impediment* is a
-//! reason why a partition with a leader refuses requests. A *sample* is a replica's description of
-//! itself, and a *page* holds a host's samples.
+//! A *sample* is a replica's description of itself, and a page holds a host's samples.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

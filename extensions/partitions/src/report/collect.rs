@@ -1,8 +1,7 @@
 //! Collects a [`Report`] from all hosts concurrently. It needs no leader, neither of the map nor of
 //! a partition.
 //!
-//! The *map* is the replicated record of each partition's keys and hosts. A host describes its
-//! replicas in *pages* of limited size.
+//! A host describes its replicas in pages of limited size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
 //! [`Report`]: the state of all hosts and partitions, as one host has collected it from the others.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change.
 
 mod apply_lag;
 mod assemble;

@@ -1,7 +1,4 @@
 //! The problems that a [`Report`] shows, as conditions of the health model.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. An *impediment* is a
-//! reason why a partition with a leader refuses requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,9 +2,6 @@
 //!
 //! A sample reads only published status and local state. It sends no message in any group, so
 //! quiescent groups stay quiescent.
-//!
-//! An *impediment* is a reason why a partition with a leader refuses requests. A *quiescent* group
-//! is idle, and sends no heartbeats.
 
 use std::time::Duration;
 

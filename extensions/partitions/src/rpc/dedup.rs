@@ -5,8 +5,7 @@
 //! arrives again. Eviction is safe, because an evicted call is ignored: at worst, its caller gets
 //! an unknown outcome.
 //!
-//! An *incarnation* is one run of a host's process. Each call of `mutated` guards a deliberate bug
-//! that only mutation tests enable.
+//! Each call of `mutated` guards a deliberate bug that only mutation tests enable.
 
 use quorate_consensus_api::{Frame, NodeId};
 use quorate_retry::{DedupTable, RecentRequests, RequestState};

@@ -13,9 +13,6 @@
 //! A host responds to a frame without a lineage with a *hello*. So a host that does not know of the
 //! agreement yet learns of it, and a host on an empty disk learns the lineage. Both then resend their
 //! calls.
-//!
-//! A *lineage* is the part of the cluster ID that a recovery of the map keeps. The *map* is the
-//! replicated record of each partition's keys and hosts.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,7 +1,5 @@
 //! The RPC messages between hosts. A frame's head holds a version byte and a [`Head`]; its body
 //! holds a request or a response.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change.
 
 use bytes::Bytes;
 use quorate_consensus_api::{Frame, GroupId, Lane, NodeId, Payload};

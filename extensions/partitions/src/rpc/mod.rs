@@ -2,9 +2,6 @@
 //!
 //! A call is resent with the same id until a response arrives. The receiving host deduplicates
 //! commands.
-//!
-//! An *incarnation* is one run of a host's partitions. The *map* is the replicated record of each
-//! partition's keys and hosts.
 
 pub(crate) mod dedup;
 pub(crate) mod identity;

@@ -1,9 +1,5 @@
 //! [`Applying`]: applies a command to a shard. The rules are the same in memory and on disk; only
 //! [`UserState`] differs.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A split
-//! *seals* the keys that move (the *half*): the old group keeps them, but stops serving them. A
-//! *step* is an internal command of a split or an import.
 
 use bytes::Bytes;
 use quorate_consensus_api::internal::database::Execute;

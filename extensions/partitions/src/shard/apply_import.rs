@@ -1,8 +1,4 @@
 //! Applies an [`ImportStep`] to a shard.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. An *import*
-//! loads a partition's state from a backup. An *image* is a partition's state at one point of its
-//! log. A *fenced* partition serves nothing during an import.
 
 use std::mem;
 

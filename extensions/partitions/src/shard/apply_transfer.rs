@@ -1,10 +1,5 @@
 //! Applies a [`ShardStep`] to a shard: seals and releases the half of a split in the old group, and
 //! receives that half in the new group.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A split
-//! *seals* the keys that move (the *half*): the old group keeps them, but stops serving them. The
-//! *responses* are the records by which a shard detects retried commands. A *page* is a command
-//! that inserts some consecutive keys into a database.
 
 use bytes::Bytes;
 use quorate_consensus_api::{Failure, GroupId};

@@ -1,8 +1,5 @@
 //! [`Empty`] and [`Disk`]: the operations that a shard needs on the user's state, in memory and on
 //! disk.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *page* is
-//! a command that inserts some consecutive keys into a database.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -2,11 +2,6 @@
 //!
 //! A read of a state in memory delays the commands, so it only takes a snapshot, and returns the
 //! slow part as a [`Deferred`].
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A split
-//! *seals* the keys that move (the *half*): the old group keeps them, but stops serving them. An
-//! *image* is a partition's state at one point of its log. The *responses* are the records by which
-//! a shard detects retried commands.
 
 use bytes::Bytes;
 use quorate_consensus_api::{Failure, GroupId, LogTime, Snapshot, Time};

@@ -7,10 +7,6 @@
 //! ```
 //!
 //! The node's own records count up from key 0.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. The
-//! *responses* are the records by which a shard detects retried commands. The *agreed version* is
-//! the state machine version that all members of a group support.
 
 use std::io::Read;
 use std::path::Path;

@@ -1,6 +1,4 @@
 //! [`Factory`]: creates the shards of a host, in memory or on disk, and removes their directories.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine.
 
 use std::sync::Arc;
 

@@ -1,13 +1,9 @@
 //! [`ImportStep`]: the commands that load an [`Image`] into an empty partition. Each command may
 //! arrive twice and late.
 //!
-//! A *fenced* shard serves nothing and does not split. The importer checks by a read that the state
-//! is empty, because a database cannot be read inside a command. `Watch` before that read and
-//! `Fence` after it prove that no command was applied in between.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. An *image*
-//! is a partition's state at one point of its log. A *page* is a command that inserts some
-//! consecutive keys into a database.
+//! The importer checks by a read that the state is empty, because a database cannot be read inside
+//! a command. `Watch` before that read and `Fence` after it prove that no command was applied in
+//! between.
 
 use bytes::Bytes;
 use quorate_consensus_api::Index;

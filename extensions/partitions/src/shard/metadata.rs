@@ -1,9 +1,4 @@
 //! [`Metadata`]: the replicated record of a shard's keys, and of the split or import in progress.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A split
-//! *seals* the keys that move (the *half*): the old group keeps them, but stops serving them. An
-//! *import* loads a partition's state from a backup. The *responses* are the records by which a
-//! shard detects retried commands.
 
 use quorate_consensus_api::{GroupId, LogTime};
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 //! decides by its own log which keys to serve.
 //!
 //! A split moves the state of the keys from the split key on (the *half*) to a new group. The old
-//! group first *seals* the half: it stops serving those keys, and keeps their state unchanged. A
-//! group *opens* when it starts to serve.
+//! group first *seals* the half: it stops serving those keys, and keeps their state unchanged. The
+//! new group then opens, and so starts to serve them.
 //!
 //! At most one group serves a key, whatever any map says. A group gets keys only when it opens. A
 //! new group opens only with a half that an old group has sealed. The old group serves the sealed

@@ -5,9 +5,6 @@
 //! commands, the user's exactly-once commands, and the internal steps of splits and imports. A
 //! sender encodes a command with [`command_bytes`], [`once_bytes`] or [`step_bytes`]. The shard
 //! decodes it as a [`ShardCommand`], and responds with a [`Reply`].
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *span* is
-//! a partition's key range or hash slot.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_consensus_api::{Payload, PayloadError};

@@ -7,9 +7,6 @@
 //!
 //! A split copies the whole table to the new group, so the records need no keys. The constants here
 //! are part of the replicated behaviour: a change needs a new command.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. *Log time*
-//! is the timestamp of a log entry, which is equal on all replicas.
 
 #[cfg(test)]
 mod tests;

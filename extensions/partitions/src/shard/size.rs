@@ -1,8 +1,5 @@
 //! The size of a local replica, and a key near its middle. The user's state machine reports both,
 //! or the host measures them.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *page* is
-//! a command that inserts some consecutive keys into a database.
 
 use std::io::{self, Write};
 

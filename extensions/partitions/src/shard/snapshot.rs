@@ -1,5 +1,4 @@
-//! The snapshot of a [`Shard`] in memory, which [`shard::format`](crate::shard::format) specifies. The
-//! *sealed half* is the state that a split has set aside, until its new group has received it.
+//! The snapshot of a [`Shard`] in memory, which [`shard::format`](crate::shard::format) specifies.
 
 use std::io::{self, Read, Write};
 

@@ -1,8 +1,8 @@
 //! Tests of a split between two shards with duplicate, late and interleaved steps, and of the
 //! shard's encodings.
 //!
-//! The old shard *seals* the *half* (it stops serving the keys from `m` on), sends it in chunks,
-//! and *releases* (drops) it.
+//! The old shard seals the half (it stops serving the keys from `m` on), sends it in chunks, and
+//! releases (drops) it.
 
 use std::slice::from_ref;
 

@@ -1,12 +1,5 @@
 //! [`ShardStep`]: the commands by which a group receives its keys, or transfers some to another
 //! group. Each command may arrive twice, late, and from several hosts concurrently.
-//!
-//! A *sealed half* is the state of the keys from a split key on, which the old group has stopped
-//! serving and keeps for the new group.
-//!
-//! A *shard* is the state machine of a partition, which wraps the user's state machine. A *page* is
-//! a command that inserts some consecutive keys into a database. The *responses* are the records by
-//! which a shard detects retried commands.
 
 use bytes::Bytes;
 use quorate_consensus_api::{GroupId, Index};

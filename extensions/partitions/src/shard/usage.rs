@@ -1,7 +1,5 @@
 //! [`Usage`]: a replica's local counters of applied commands, and the last measurement of its size.
 //! Nothing here is replicated.
-//!
-//! A *step* is an internal command of a split or an import.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

@@ -4,12 +4,8 @@
 //! validates and writes the primary's keys, and records the decision. The primary therefore takes
 //! no locks, and a single-partition transaction is that entry alone.
 //!
-//! A transaction may hold *turns*, the rights to write contended keys next. Its commit is then
-//! pipelined with the commits of the previous turns, whose written values it has *inherited*.
-//!
-//! An *attempt* is one try to commit a transaction. A transaction's *primary* partition records its
-//! decision, and the others are *secondaries*. A *ticket* is a coordinator's entry in the queue of
-//! a contended key.
+//! A transaction may hold turns, the rights to write contended keys next. Its commit is then
+//! pipelined with the commits of the previous turns, whose written values it has inherited.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,8 +1,5 @@
 //! A host's side of the [turns of remote tables](super::remote_turns): it waits in its own queues
 //! for them, and runs their commits.
-//!
-//! A *turn* is the right to write a contended key next. A *run* is one execution of a transaction's
-//! closure, and has a random ID.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

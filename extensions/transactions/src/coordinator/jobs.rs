@@ -1,8 +1,4 @@
 //! [`Jobs`]: the background work that a sweep starts and does not wait for.
-//!
-//! A *sweep* is a host's periodic round of lock resolution and garbage collection. The *history*
-//! consists of replaced versions, and *outcomes* are the decisions about transactions. A *ticket*
-//! is a coordinator's entry in the queue of a contended key.
 
 use std::collections::BTreeMap;
 

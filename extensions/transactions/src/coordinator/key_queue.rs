@@ -1,6 +1,6 @@
 //! The coordinator's side of the queue of a contended key.
 //!
-//! The partition's log orders the coordinators that wait for a key, with one *ticket* for each. A
+//! The partition's log orders the coordinators that wait for a key, with one ticket for each. A
 //! coordinator orders its own transactions in memory, oldest first. When its ticket is first, it
 //! grants a [`Turn`] to each transaction that waits at that time. Then it takes a new ticket at the
 //! end of the queue, unless no other coordinator waits.
@@ -10,8 +10,6 @@
 //! such a read by value, and rejects it if the earlier commit failed.
 //!
 //! The transactions of [remote tables](super::remote_turns) wait in these queues too.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;

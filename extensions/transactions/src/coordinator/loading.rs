@@ -1,7 +1,4 @@
 //! The commands of a bulk load.
-//!
-//! A *bulk load* fills an empty table without transactions. The optional *clock-bound wait* delays
-//! a response until its timestamp is certainly in the past.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,5 @@
 //! An operator's listing of locks, and their resolution when the primary partition is lost or was
 //! rebuilt.
-//!
-//! A transaction's *primary* partition records its decision, the *verdict*. A partition accepts no
-//! new write at or before its *closed* timestamp. The *resolution* of a lock applies or discards
-//! the holder's writes, and releases the lock.
 
 use futures::future::{join, join_all};
 use futures::{StreamExt, stream};

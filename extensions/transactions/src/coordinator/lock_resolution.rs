@@ -3,10 +3,6 @@
 //!
 //! The timeout uses the waiter's monotonic clock. Log time does not advance in an idle group, and a
 //! wall clock that is ahead would abort every transaction.
-//!
-//! An *attempt* is one try to commit a transaction. A transaction's *primary* partition records its
-//! decision, the *verdict*. *Log time* is the timestamp of a log entry, which is equal on all
-//! replicas.
 
 use quorate_consensus_api::Time;
 

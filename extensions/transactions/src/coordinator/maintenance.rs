@@ -3,10 +3,6 @@
 //!
 //! The host measures its own replicas, but changes them only through their logs. All replicas of a
 //! partition therefore stay equal, and follow the host with the tightest limit.
-//!
-//! A *sweep* is a host's periodic round of lock resolution and garbage collection. A *ticket* is a
-//! coordinator's entry in the queue of a contended key. A *hold* is a lease that keeps a timestamp
-//! readable. An *alarm* forbids growth of the data while a host is full.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

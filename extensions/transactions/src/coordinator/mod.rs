@@ -3,9 +3,6 @@
 //!
 //! This file has the coordinator's state, and the sending and retrying of requests. Each submodule
 //! adds the methods for one part of the protocol.
-//!
-//! A transaction's *primary* partition records its decision, the *verdict*. A *resolution* releases
-//! a transaction's locks, or tells its deciding partition that all are released.
 
 mod commit;
 mod hosted_turns;

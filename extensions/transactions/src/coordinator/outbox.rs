@@ -3,10 +3,6 @@
 //!
 //! Delivery is best effort. A resolution that is lost or dropped is recreated by the next request
 //! that finds the lock, or by a sweeper.
-//!
-//! A *resolution* releases a transaction's locks, or tells its deciding partition that all are
-//! released. An *attempt* is one try to commit a transaction. A transaction's *primary* partition
-//! records its decision, and the others are *secondaries*.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};

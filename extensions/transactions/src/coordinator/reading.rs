@@ -1,14 +1,11 @@
 //! Reads within a transaction, snapshot reads at a timestamp, and reads of the current state.
 //!
-//! A timestamp is *closed* in a partition once the partition accepts no new write at or before it.
 //! Only transactions that already hold locks there can still commit at or before a closed
 //! timestamp.
 //!
-//! An *intent* is a prepared write. Its transaction may have committed, so a read that finds an
-//! intent asks the transaction's primary partition for the decision, the `Verdict`. The protocol
-//! calls a read timestamp a `moment`.
-//!
-//! The optional *clock-bound wait* delays a response until its timestamp is certainly in the past.
+//! The transaction of a prepared write may have committed, so a read that finds such a write asks
+//! the transaction's primary partition for the decision, the `Verdict`. The protocol calls a read
+//! timestamp a `moment`.
 
 use std::collections::BTreeMap;
 

@@ -6,11 +6,6 @@
 //!
 //! The client chooses the ID of the attempt. If the host does not respond, the client learns the
 //! outcome from the primary partition.
-//!
-//! A *turn* is the right to write a contended key next. A *run* is one execution of a transaction's
-//! closure.
-//!
-//! An *attempt* is one try to commit a transaction.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,5 @@
 //! Reads of key ranges, the holds that keep their timestamps readable, and the validation of a
 //! transaction that only reads.
-//!
-//! A *hold* is a lease that keeps a timestamp readable. A partition accepts no new write at or
-//! before its *closed* timestamp. A *run* is one execution of a transaction's closure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,10 +3,6 @@
 //!
 //! The sweeper reads the local replica, and writes only where there is work. A round waits for no
 //! write, so an unavailable partition delays only the work that needs that partition.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client. An *attempt* is
-//! one try to commit a transaction. A commit is *settled* once all its partitions have applied it.
-//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -5,10 +5,6 @@
 //! forward and log time is catching up. Log time lags in this way only for steps of less than a
 //! day. The coordinator need not tell the two cases apart: it uses log time, and so advances no
 //! other clock.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client. *Log time* is the
-//! timestamp of a log entry, which is equal on all replicas. The optional *clock-bound wait* delays
-//! a response until its timestamp is certainly in the past.
 
 use std::time::Duration;
 

@@ -1,14 +1,10 @@
 //! [`Turns`]: a transaction's side of the queues of contended keys.
 //!
-//! A *turn* is the right to write a contended key next. A *run* is one execution of the
-//! transaction's closure. A run *inherits* the value that the previous turn writes, before that
-//! write has committed.
+//! A run *inherits* the value that the previous turn writes, before that write has committed.
 //!
 //! A transaction first runs optimistically. It queues for a key that it writes if the key has a
 //! queue, and for any contended key after its second conflict. It waits between two runs, holds no
 //! lock meanwhile, and takes its turns in key order. So there are no deadlocks.
-//!
-//! A *ticket* is a coordinator's entry in the queue of a contended key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,14 +1,7 @@
 //! The messages between coordinators and tablets. Commands are stored in logs: add variants at the
 //! end, and change nothing else.
 //!
-//! A tablet is the state machine of a partition. A transaction's *primary* partition records its
-//! decision, the *verdict*; the others are *secondaries*. A commit is *settled* once all
-//! secondaries have applied it. A *ticket* is a coordinator's entry in the queue of a contended
-//! key. A field named `moment` is a read timestamp.
-//!
-//! An *attempt* is one try to commit a transaction. A *coordinator* runs the transactions and reads
-//! of one host or remote client. A *resolution* releases a transaction's locks, or tells its
-//! deciding partition that all are released.
+//! A field named `moment` is a read timestamp.
 
 mod version_1;
 

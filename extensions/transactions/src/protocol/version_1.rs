@@ -1,12 +1,7 @@
 //! The types within the commands, queries and responses that versions 1 and 2 of the tablet have
 //! added. Commands are stored in logs: add variants at the end, and change nothing else.
 //!
-//! A *ticket* is a coordinator's entry in the queue of a contended key. Each renewal of a ticket
-//! gets the next number of a sequence, by which tickets expire. A *hold* is a lease that keeps a
-//! timestamp readable. An *alarm* forbids growth of the data while a host is full.
-//!
-//! A *tablet* is the part of a table in one partition. An *attempt* is one try to commit a
-//! transaction.
+//! Each renewal of a ticket gets the next number of a sequence, by which tickets expire.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,8 +4,6 @@
 //! No other coordinator needs the state of a coordinator, so a client that dies blocks no
 //! transaction: the hosts resolve its locks. Only a transaction that waits for a contended key is
 //! committed by a host.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client.
 
 pub(crate) mod policy;
 mod route;

@@ -1,8 +1,5 @@
 //! [`TablePolicy`]: the permission that each command of a remote table requires, and the options
 //! that a host imposes on its clients.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client. A *hold* is a
-//! lease that keeps a timestamp readable.
 
 use std::future::ready;
 use std::time::Duration;

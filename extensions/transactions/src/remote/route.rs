@@ -1,7 +1,4 @@
 //! [`RemoteRoute`]: the [`Route`] of a table in another process.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client. The *resolution*
-//! of a lock applies or discards the holder's writes, and releases the lock.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! The limits of the garbage collection, which removes a tablet's old versions and outcomes.
 //!
-//! A *tablet* is the part of a table in one partition. Its *records* are the versions of values and
-//! the *outcomes* of decided transactions. Each command removes a bounded number of old records.
+//! Each command removes a bounded number of such records.
 
 use crate::protocol::TRANSACTION_BYTES_MAX;
 

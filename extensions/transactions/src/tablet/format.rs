@@ -5,9 +5,6 @@
 //! |---|---|
 //! | 0 | `tests/released/data/0896e3d/transactions.tar.xz` |
 //! | 1 | `tests/released/data/15e0f06/tables.tar.xz`, and `data/1b52a1fe` beside this file |
-//!
-//! A *tablet* is the part of a table in one partition. A *hold* is a lease that keeps a timestamp
-//! readable.
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,6 @@
 //! A hold does not delay garbage collection. When a version that is visible at a held timestamp is
 //! collected, the hold keeps it. A hold therefore keeps at most one version of each key in its
 //! range, however often the key is written.
-//!
-//! A *tablet* is the part of a table in one partition.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +26,8 @@ pub(super) struct Holds {
 }
 
 /// One held timestamp, which several holders may share.
+///
+/// A *hold* is a lease that keeps the timestamp readable.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Hold {
     /// The lease of each holder, by its random ID.

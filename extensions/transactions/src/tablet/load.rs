@@ -1,8 +1,5 @@
 //! A tablet's side of a bulk load. From the beginning of a load to its end, the tablet serves no
 //! read and no transaction.
-//!
-//! A *tablet* is the part of a table in one partition. A *bulk load* fills an empty table without
-//! transactions. A partition accepts no new write at or before its *closed* timestamp.
 
 use quorate_partitions::KeyRange;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,4 @@
 //! [`Locks`]: the locks that prepared attempts hold until they are finished.
-//!
-//! An *attempt* is one try to commit a transaction.
 
 use std::ops::Bound;
 

@@ -1,13 +1,10 @@
 //! [`Tablet`]: the state machine of one partition of a table. It is deterministic: its only clock
 //! input is log time.
 //!
-//! The tablet is a participant of two-phase commit. As a transaction's *primary* it records the
-//! decision, the *verdict*. As a *secondary* it locks keys until that decision. A function that
-//! returns `Result<_, Reply>` or `Result<_, Answer>` returns a rejection as its error, which is
-//! sent like any other response.
-//!
-//! An *attempt* is one try to commit a transaction. A *name* is a transaction's idempotency key.
-//! *Log time* is the timestamp of a log entry, which is equal on all replicas.
+//! The tablet is a participant of two-phase commit. As a transaction's primary it records the
+//! decision. As a secondary it locks keys until that decision. A function that returns
+//! `Result<_, Reply>` or `Result<_, Answer>` returns a rejection as its error, which is sent like
+//! any other response.
 
 pub(crate) mod collection;
 mod format;

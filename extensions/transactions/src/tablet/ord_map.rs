@@ -1,7 +1,5 @@
 //! Helpers for the [`OrdMap`]s of a tablet. An `OrdMap` is cheap to clone, so taking a snapshot
 //! copies no entries.
-//!
-//! A *tablet* is the part of a table in one partition.
 
 use std::marker::PhantomData;
 use std::{fmt, mem};

@@ -1,11 +1,6 @@
 //! [`Outcomes`]: a tablet's records of decided transactions.
 //!
-//! A *verdict* is the decision about an attempt. A commit is *settled* once all secondary
-//! partitions have applied it. A name is *withdrawn* if no attempt may ever commit under it.
-//!
-//! A *tablet* is the part of a table in one partition. An *attempt* is one try to commit a
-//! transaction. A *name* is a transaction's idempotency key. *Log time* is the timestamp of a log
-//! entry, which is equal on all replicas.
+//! A name is *withdrawn* if no attempt may ever commit under it.
 
 use std::ops::Bound;
 

@@ -6,10 +6,6 @@
 //! Tickets do not expire by log time, which may stall or jump. Each renewal gets the next number of
 //! a sequence. A host that has observed a number for `lock_timeout` on its monotonic clock removes
 //! the tickets with lower numbers.
-//!
-//! A *coordinator* runs the transactions and reads of one host or remote client. A *ticket* is a
-//! coordinator's entry in the queue of a contended key. *Log time* is the timestamp of a log entry,
-//! which is equal on all replicas.
 
 use bytes::Bytes;
 use imbl::OrdMap;

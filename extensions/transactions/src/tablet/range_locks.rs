@@ -1,8 +1,5 @@
 //! [`RangeLocks`]: the read locks on the ranges that prepared attempts have scanned. They prevent
 //! phantoms until the attempt is finished.
-//!
-//! An *attempt* is one try to commit a transaction. A *tablet* is the part of a table in one
-//! partition.
 
 use std::ops::Bound;
 

@@ -1,10 +1,7 @@
 //! A tablet's responses to reads of keys and scans of ranges.
 //!
-//! A timestamp is *open* while the tablet still accepts new writes at or before it, and *collected*
-//! once versions that are visible at it may have been removed. A *hold* keeps a timestamp readable
-//! in a key range. An *intent* is a prepared write.
-//!
-//! A *tablet* is the part of a table in one partition.
+//! A timestamp is open while the tablet still accepts new writes at or before it, and *collected*
+//! once versions that are visible at it may have been removed.
 
 use bytes::Bytes;
 use quorate_partitions::KeyRange;

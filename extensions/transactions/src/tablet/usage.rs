@@ -1,7 +1,4 @@
 //! What a tablet reports about its memory and its locks.
-//!
-//! A *tablet* is the part of a table in one partition. An *attempt* is one try to commit a
-//! transaction. A commit is *settled* once all its partitions have applied it.
 
 use quorate_consensus_api::LogTime;
 

@@ -1,8 +1,5 @@
 //! The checks that a tablet applies to a prepare or a commit. Serializability depends only on these
 //! checks and on the locks.
-//!
-//! A *tablet* is the part of a table in one partition. An *attempt* is one try to commit a
-//! transaction. An *alarm* forbids growth of the data while a host is full.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,5 @@
 //! [`Versions`]: multi-version storage of values. *Patterns of Distributed Systems*, "Versioned
 //! Value".
-//!
-//! The *history* consists of the replaced versions of values. A *hold* is a lease that keeps a
-//! timestamp readable. *Log time* is the timestamp of a log entry, which is equal on all replicas.
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -17,6 +14,8 @@ use crate::tablet::version_map::{VersionMap, version_bytes};
 use crate::time::HybridTime;
 
 /// All versions of all keys since the horizon, which is the oldest readable timestamp.
+///
+/// The *history* consists of the versions that were replaced.
 #[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(super) struct Versions {
     values: VersionMap,

@@ -5,7 +5,7 @@
 //! # Wrong clocks
 //!
 //! A partition rejects a timestamp that is more than
-//! [`clock_ahead_max`](crate::TableConfig::clock_ahead_max) ahead of its *log time*, which follows
+//! [`clock_ahead_max`](crate::TableConfig::clock_ahead_max) ahead of its log time, which follows
 //! the clocks of a majority of its replicas. With fewer than three replicas, the clock of a single
 //! host can determine log time. In every case below, correcting the clock is enough, and no restart
 //! is needed.

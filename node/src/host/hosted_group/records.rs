@@ -1,9 +1,8 @@
 //! The methods of [`HostedGroup`] that publish a leader's quiescence record, and match a follower
 //! against such a record.
 //!
-//! A *quiescent* group is idle, and sends no heartbeats. Its leader announces that to the members'
-//! hosts in a *quiescence record*. Periodic *host heartbeats* between those hosts *confirm* the
-//! record.
+//! The leader of an idle group announces its quiescence to the members' hosts in a quiescence
+//! record. Periodic host heartbeats between those hosts confirm the record.
 
 use quorate_consensus_api::{Engine, EngineStatus, Generation, GroupId, Index, Time};
 use quorate_lock::lock;

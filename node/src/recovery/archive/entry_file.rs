@@ -1,7 +1,7 @@
 //! [`EntryFile`]: consecutive committed entries, and their encoding as a file of an archive.
 //!
-//! A *generation* is a term or a ballot. Members of a Paxos cluster may store different generations
-//! for one entry. So files are linked by the checksums of entries, which exclude the generation.
+//! Members of a Paxos cluster may store different generations for one entry. So files are linked by
+//! the checksums of entries, which exclude the generation.
 
 use std::fs::File;
 use std::io::Read;

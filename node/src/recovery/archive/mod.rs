@@ -1,6 +1,6 @@
 //! [`Archive`]: a directory with backups of a cluster, and the committed entries between them.
 //!
-//! A *base* is such a backup. A *gap* is a run of entries that the archiver has missed; a base
+//! A base is such a backup. A *gap* is a run of entries that the archiver has missed; a base
 //! follows each gap. `storage-file/FORMAT.md` specifies the files.
 //!
 //! | module | job |

@@ -1,6 +1,4 @@
 //! [`ArchiveSurvey`]: the ranges of an archive that can be restored, and the faults of its files.
-//!
-//! A *base* is a backup in an archive. A *gap* is a run of entries that the archiver has missed.
 
 use std::collections::VecDeque;
 

@@ -3,8 +3,8 @@
 //! A file gets its name once it is complete and durable, and never changes. Each error is a message
 //! for the operator.
 //!
-//! A *base* is a backup in an archive. A new base is *staged* in a temporary directory. After a gap,
-//! so are the entries that follow the base, because they cannot be restored without it.
+//! A new base is *staged* in a temporary directory. After a gap, so are the entries that follow the
+//! base, because they cannot be restored without it.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Seek, Write};

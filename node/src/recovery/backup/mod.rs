@@ -4,8 +4,6 @@
 //! [`format`](mod@format) has the encoding, which `storage-file/FORMAT.md` specifies.
 //! [`Node::backup`](crate::Node::backup) writes a backup, and
 //! [`restore_backup`](crate::restore_backup) restores it.
-//!
-//! The *cluster version* is the version that all members support, agreed through the log.
 
 pub(crate) mod format;
 pub(crate) mod signature;

@@ -1,6 +1,4 @@
 //! [`BackupHistory`] and [`Base::from_backup`]: a backup as the base of a history.
-//!
-//! A *generation* is a term or a ballot.
 
 use std::fs::File;
 use std::io::{self, Read};

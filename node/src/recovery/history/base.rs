@@ -1,7 +1,4 @@
 //! [`Base`]: the state at which a replay begins.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. The *origin* is
-//! the cluster ID, with the digest of the cluster's initial state.
 
 use std::fmt;
 use std::io::{self, BufReader, Read};

@@ -1,7 +1,4 @@
 //! [`CommandFinder`]: finds the commands in entries, without a state machine.
-//!
-//! A *session* numbers a client's commands, so that a retry is not applied again. *Log time* is the
-//! timestamp of entries, which is equal on all nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

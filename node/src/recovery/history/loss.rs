@@ -1,6 +1,4 @@
 //! [`Loss`]: the part of a history that a restore leaves out.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::fmt;
 

@@ -1,6 +1,4 @@
 //! [`Until`]: the point at which a replay or a restore ends.
-//!
-//! *Log time* is the timestamp of entries, which is equal on all nodes.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,6 @@
 //! [`Replay`]: steps through the commands of a history, with the applier that a node uses.
 //!
-//! A *history* is a stopped directory, a backup or an archive. *Log time* is the timestamp of
-//! entries, which is equal on all nodes.
+//! A history is a stopped directory, a backup or an archive.
 
 mod cursor;
 mod error;

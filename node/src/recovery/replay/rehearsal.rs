@@ -1,8 +1,5 @@
 //! [`Rehearsal`]: runs a new program on a history, including its migration, and compares its
 //! responses with those of the old program.
-//!
-//! The *agreed version* is the version that all members support, as the log records it. *Log time*
-//! is the timestamp of entries, which is equal on all nodes.
 
 use std::fmt::{self, Debug};
 use std::io::{self, BufRead, BufReader, Read};

@@ -1,6 +1,4 @@
 //! [`ReplayStart`]: chooses the state at which a replay begins, and restores it.
-//!
-//! A *base* is a state that a history holds, such as a snapshot or a backup.
 
 use std::fmt;
 

@@ -1,7 +1,4 @@
 //! [`change_engine`]: migrates a stopped cluster to another engine through a snapshot.
-//!
-//! A *generation* is a term or a ballot. A snapshot's *mark* names its last entry, and the
-//! membership as of that entry. A *store* is a node's disk, identified by a random ID.
 
 use std::future::poll_fn;
 

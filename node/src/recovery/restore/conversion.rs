@@ -6,7 +6,7 @@
 //! * **No acknowledged write is lost.** The merge keeps every committed entry, provided that its
 //!   inputs are the final logs of all voters.
 //! * **The inputs are final, and all members get the same state.** A member reads its own log, and
-//!   copies of the other logs. The *fingerprint* is a digest of these inputs. The new logs need a
+//!   copies of the other logs. The fingerprint is a digest of these inputs. The new logs need a
 //!   bootstrap, which ends only once every voter has reported the same fingerprint. So each voter
 //!   has confirmed the copy of its own log. A learner with another fingerprint is refused.
 //! * **Only one cluster serves.** The caller replaces the old log by the new log. So after the
@@ -15,7 +15,7 @@
 //! * **A conversion can be repeated** until the bootstrap ends. A database may have applied the
 //!   first history by then, so the second history must extend the first.
 //!
-//! The new logs are new *stores*, which are disks with a random ID. The bootstrap records them.
+//! The new logs have new store IDs, which the bootstrap records.
 
 use std::collections::BTreeMap;
 use std::fmt;

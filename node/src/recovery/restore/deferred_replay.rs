@@ -6,9 +6,6 @@
 //! them and replaces the file atomically. From then on the log is the same as after a recovery with
 //! the state machine, and no other part of the node sees this format. `storage-file/FORMAT.md`
 //! specifies it.
-//!
-//! The *survivor* is a remaining member of a cluster that has permanently lost its quorum. A
-//! snapshot's *mark* names its last entry, and the membership as of that entry.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -9,8 +9,6 @@
 //! * Otherwise, as in Paxos, a chosen value has the highest ballot in its slot (Lamport 2001, P2c).
 //!   The history ends before the first slot that all logs lack. Entries are applied in order, so no
 //!   later entry was acknowledged.
-//!
-//! A *generation* is a term or a ballot. A *store* is a node's disk, identified by a random ID.
 
 use quorate_consensus_api::{
     Entry, Generation, Index, LogReader, LogSummary, Membership, NodeId, SnapshotMark, StoreId,

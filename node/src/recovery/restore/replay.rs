@@ -1,9 +1,5 @@
 //! [`Replay`]: turns the base and the entries of a history into the first snapshot of a new
 //! cluster.
-//!
-//! A *history* is a past state of a cluster, its *base*, with the entries that followed it. The
-//! *survivor* is a remaining member of a cluster that has permanently lost its quorum. A snapshot's
-//! *mark* names its last entry, and the membership as of that entry.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,5 @@
 //! [`restore_backup`] and [`OpenBackup`]: initialize the log of a new cluster's member from a
 //! backup.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. A *generation* is
-//! a term or a ballot.
 
 use std::any::type_name;
 use std::fmt;

@@ -1,8 +1,4 @@
 //! [`Restore`]: initializes the log of a new cluster's member with a past state of a history.
-//!
-//! A *history* is a past state of a cluster, its *base*, with the entries that followed it. A
-//! snapshot's *mark* names its last entry, and the membership as of that entry. A *generation* is a
-//! term or a ballot.
 
 use std::io::{self, Write};
 

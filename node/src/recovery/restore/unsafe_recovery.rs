@@ -10,9 +10,6 @@
 //! with its own name, stores and members starts, as after an engine change. So no promise or later
 //! message of the lost members counts. Transports reject nodes of another cluster, and members
 //! reject a known node ID with an unknown store.
-//!
-//! A *store* is a node's disk, identified by a random ID. A snapshot's *mark* names its last entry,
-//! and the membership as of that entry. A *generation* is a term or a ballot.
 
 use std::cmp::Ordering;
 use std::fmt;

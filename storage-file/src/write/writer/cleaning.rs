@@ -4,9 +4,6 @@
 //! A group with few entries has them *copied forward*: appended again to the same log, with the
 //! same indices. There is no second log whose order relative to the first could be lost in a crash.
 //! A group with more entries is asked to take a snapshot.
-//!
-//! A *write group* is the batches that share one write and one sync. An entry is *live* until it is
-//! truncated, overwritten or compacted.
 
 use quorate_consensus_api::{Batch, Index, Op, StorageError};
 use quorate_mutation::mutated;

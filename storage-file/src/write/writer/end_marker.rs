@@ -1,8 +1,6 @@
 //! End markers: empty batches that prove to recovery that everything before them is durable, which
 //! distinguishes damage from a torn write. A marker must survive damage to the data that it covers,
 //! so it extends into another sector or page.
-//!
-//! A *write group* is the batches that share one write and one sync.
 
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! Removes damaged segments from the log, so that the next start does not read them.
 //!
-//! A segment's *checkpoint* is its first batch, which repeats all state except entries. A *spare*
-//! is the preallocated file of the next segment. An entry is *live* until it is truncated,
-//! overwritten or compacted.
+//! A segment's *checkpoint* is its first batch, which repeats all state except entries.
 
 use quorate_consensus_api::StorageError;
 

@@ -1,8 +1,5 @@
 //! [`Writer`]: the only code that appends to segments. Each write group takes one write and one
 //! sync.
-//!
-//! A *write group* is the batches that share one write and one sync. A *spare* is the preallocated
-//! file of the next segment.
 
 mod cleaning;
 mod end_marker;

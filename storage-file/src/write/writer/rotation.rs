@@ -1,8 +1,5 @@
 //! Segment rotation, sealing (marking the end of a finished segment), and the removal of old
 //! segments.
-//!
-//! A *write group* is the batches that share one write and one sync. An entry is *live* until it is
-//! truncated, overwritten or compacted.
 
 use std::io;
 use std::sync::Arc;

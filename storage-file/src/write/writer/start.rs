@@ -4,10 +4,6 @@
 //! small last segment with a copy of its content. If the file system cannot replace files safely,
 //! the log continues in the last segment unless the tail is torn. Frequent restarts therefore do
 //! not accumulate files.
-//!
-//! A segment's *checkpoint* is its first batch, which repeats all state except entries. A *seal*
-//! marks the end of a finished segment, so that recovery detects a missing next segment. A
-//! segment's *seed* is the initial value of its checksums, derived from its random salt.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

@@ -2,8 +2,7 @@
 //! disks, slow reads, snapshots, membership changes and leadership transfers. All invariants are
 //! checked after every step. At the end the faults stop, and the logs must converge.
 //!
-//! A *schedule* is the random sequence of actions of one seed. A *generation* is a term or a
-//! ballot.
+//! A *schedule* is the random sequence of actions of one seed.
 
 mod moves;
 

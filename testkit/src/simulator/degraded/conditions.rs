@@ -1,8 +1,7 @@
 //! [`Conditions`]: checks that a lasting condition is a health problem of the member that has its
 //! cause, and of no other member. Also checks that the retries of a refused export back off.
 //!
-//! The *victims* are the members that a run degrades. A parameter `at` is a node's position in
-//! `members`.
+//! A parameter `at` is a node's position in `members`.
 
 use std::collections::BTreeMap;
 

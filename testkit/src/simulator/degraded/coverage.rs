@@ -1,7 +1,4 @@
 //! The coverage marks that a campaign of degraded runs must hit.
-//!
-//! A *coverage mark* is a named counter of one kind of event. A *campaign* is a series of runs with
-//! different seeds.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! [`Leadership`]: checks when leadership moves in a degraded run, and to which member.
 //!
 //! A member is *unfit* while its state machine has a backlog, or its disk is full. The checker
-//! reads that from the simulated machine, and not from the replica. The *victims* are the members
-//! that a run degrades. A parameter `at` is a node's position in `members`.
+//! reads that from the simulated machine, and not from the replica. A parameter `at` is a node's
+//! position in `members`.
 
 use std::collections::BTreeMap;
 

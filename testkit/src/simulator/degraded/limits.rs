@@ -1,8 +1,8 @@
 //! Sets the [`Limits`] of the victims, and enforces them where a driver meets them: in the state
 //! machine, on the disk and in the transport.
 //!
-//! The *victims* are the members that a run degrades. A parameter `at` is a node's position in
-//! `members`. All sizes are scaled down, except for the size at which a frame is large.
+//! A parameter `at` is a node's position in `members`. All sizes are scaled down, except for the
+//! size at which a frame is large.
 
 use std::time::Duration;
 
