@@ -17,6 +17,7 @@ mod publication;
 mod skips;
 mod source_files;
 mod storage_errors;
+mod terms;
 mod tokens;
 mod tree;
 
