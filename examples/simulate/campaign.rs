@@ -111,7 +111,7 @@ fn run_seed<E: Engine>(arguments: &Arguments, seed: u64) -> Result<Report, Viola
     let report = run
         .go_with::<E>(arguments.options::<E>(&plan))
         .map_err(|failed| failed.0)?;
-    run.told.iter().for_each(|line| println!("{line}"));
+    run.journal.iter().for_each(|line| println!("{line}"));
     if arguments.twice {
         let again = arguments
             .run(&plan)

@@ -44,8 +44,8 @@ pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Vio
     println!("  what happened there, towards its end:");
     let mut run = page::recorded(arguments, arguments.run(&shrunk.plan).logging());
     drop(run.go_with::<E>(arguments.options::<E>(&shrunk.plan)));
-    let from = run.told.len().saturating_sub(LINES_MAX);
-    run.told[from..]
+    let from = run.journal.len().saturating_sub(LINES_MAX);
+    run.journal[from..]
         .iter()
         .for_each(|line| println!("    {line}"));
     println!(

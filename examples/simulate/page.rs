@@ -39,7 +39,7 @@ pub(crate) fn write<E: Engine>(
         return;
     };
     let title = format!("{}, seed {}, {} steps", E::NAME, plan.seed, plan.steps);
-    recording.entitle(title, failure::command::<E>(arguments, plan, without));
+    recording.set_title(title, failure::command::<E>(arguments, plan, without));
     match fs::write(path, recording.page()) {
         Ok(()) => println!("  page:    {}", path.display()),
         Err(error) => println!("  no page: {}: {error}", path.display()),

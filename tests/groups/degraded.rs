@@ -11,8 +11,8 @@ use crate::files::Files;
 use crate::options;
 
 const MARKS: [&str; 3] = [
-    "requests in time",
-    "large commands in time on thin links",
+    "requests answered by their deadline",
+    "large commands on slow links answered by their deadline",
     "writes refused by a full disk",
 ];
 
@@ -21,7 +21,7 @@ fn writes_on_healthy_hosts_succeed_in_time<E: Engine>() {
     let mut failures = Vec::new();
     for seed in requested_seeds().unwrap_or(2..4) {
         let mut plan = Plan::quiet(seed, 3, 3);
-        plan.setup.tells = std::env::var_os("QUORATE_TELL").is_some();
+        plan.setup.prints_journal = std::env::var_os("QUORATE_TELL").is_some();
         // Snapshots free the segments of the shared log.
         plan.config = plan.config.snapshot_every_entries(40).keep_bytes(2 << 10);
         match run_degraded::<E, _>(&plan, Files::new, options::of::<E>(&plan)) {

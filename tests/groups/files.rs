@@ -61,7 +61,7 @@ impl Disk for Files {
         self.disk.kill();
     }
 
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
         let soon = rng.below(4);
         let other = ErrorKind::Other;
         match fault {
@@ -107,7 +107,7 @@ impl Disk for Files {
         true
     }
 
-    fn calm(&mut self) {
+    fn cancel_faults(&mut self) {
         self.disk.set_faults(Faults::default());
         self.plan.clear();
     }

@@ -33,12 +33,12 @@ const WITH_CHANGES: [&str; 4] = [
     "members added",
     "old logs added",
     "new members with a state",
-    "given states refused",
+    "initial states refused",
 ];
 
 fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
     let mut plan = Plan::new(seed);
-    plan.tells = std::env::var_os("QUORATE_TELL").is_some();
+    plan.prints_journal = std::env::var_os("QUORATE_TELL").is_some();
     run::<E, _>(plan, Files::new)
 }
 

@@ -150,7 +150,7 @@ fn quiescent_leader_gradually_partitioned_is_replaced_by_newest_log<E: Engine>()
 
 fn group_with_host_lacking_host_heartbeats_stays_active<E: Engine>() {
     let mut plan = Plan::quiet(2, 3, 6);
-    plan.restless = (1..=3).map(NodeId).collect();
+    plan.without_host_heartbeats = (1..=3).map(NodeId).collect();
     let mut cluster = start::<E>(plan);
     cluster.run_for(2 * TIMEOUT);
     for node in 1..=2 {
@@ -332,7 +332,7 @@ fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
 fn check_restarts<E: Engine>(groups: u32) {
     let mut plan = Plan::quiet(6, 3, groups);
     let replicas = 3 * groups as usize;
-    plan.look_every = TIMEOUT / 4;
+    plan.poll_interval = TIMEOUT / 4;
     let mut cluster = start_with_large_segments::<E>(plan);
     await_quiescence(&mut cluster, replicas);
     let (frames, bytes) = traffic(&mut cluster);
@@ -357,7 +357,7 @@ fn check_restarts<E: Engine>(groups: u32) {
 /// Returns the bytes per second that an idle group sends if it does not quiesce.
 fn heartbeat_bytes<E: Engine>() -> usize {
     let mut plan = Plan::quiet(6, 3, 1);
-    plan.restless = (1..=3).map(NodeId).collect();
+    plan.without_host_heartbeats = (1..=3).map(NodeId).collect();
     let mut cluster = start::<E>(plan);
     cluster.run_for(2 * TIMEOUT);
     traffic(&mut cluster).1 as usize

@@ -123,7 +123,7 @@ fn last_commit_reaches_followers_before_next_heartbeat<E: Engine>() {
 fn fast_cluster<E: Engine>(seed: u64) -> Cluster<E> {
     let mut plan = Plan::quiet(seed, 3, 1);
     plan.setup.disk_delay = Duration::from_micros(100)..=Duration::from_micros(100);
-    plan.setup.weather.delay = plan.setup.disk_delay.clone();
+    plan.setup.network_faults.delay = plan.setup.disk_delay.clone();
     let mut cluster = start_with_large_segments::<E>(plan);
     await_quiescence(&mut cluster, 3);
     cluster
@@ -171,7 +171,7 @@ fn compaction_under_load_causes_no_snapshot_transfer<E: Engine>() {
     await_quiescence(&mut cluster, 3 * GROUPS as usize);
     load(&mut cluster, &all(), 8 * HEARTBEAT);
     cluster.run_for(TIMEOUT);
-    assert!(cluster.count("compactions that a storage asked for") > 0);
+    assert!(cluster.count("compactions requested by a storage") > 0);
     assert_eq!(cluster.count("snapshots restored"), 0);
 }
 

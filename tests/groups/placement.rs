@@ -40,7 +40,7 @@ impl<E: Engine> Cluster<E> {
         options: impl Fn(NodeId) -> E::Options + 'static,
     ) -> Self {
         let (configs, mut setup) = (configs.to_vec(), Setup::new(seed, configs.len() as u64));
-        setup.weather.delay = Duration::from_micros(50)..=Duration::from_micros(100);
+        setup.network_faults.delay = Duration::from_micros(50)..=Duration::from_micros(100);
         setup.disk_delay = Duration::from_micros(500)..=ms(1);
         let boot = move |Boot {
                              process,

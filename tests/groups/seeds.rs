@@ -25,7 +25,7 @@ const SHRINK_RUNS_MAX: u64 = 200;
 
 fn plan(seed: u64) -> Plan {
     let mut plan = Plan::drawn(seed);
-    plan.setup.tells = std::env::var_os("QUORATE_TELL").is_some();
+    plan.setup.prints_journal = std::env::var_os("QUORATE_TELL").is_some();
     let only = std::env::var("QUORATE_LAW").ok();
     plan.watched_by = only.map(|name| {
         Property::ALL
@@ -54,7 +54,7 @@ fn write_page<E: Engine>(seed: u64, failed: Failed, directory: &Path) {
         shrunk.failed.group,
         Recording::default(),
     );
-    recording.entitle(format!("{}, seed {seed}, shrunk", E::NAME), "");
+    recording.set_title(format!("{}, seed {seed}, shrunk", E::NAME), "");
     let file = directory.join(format!("{}-{seed}.html", E::NAME));
     std::fs::create_dir_all(directory).unwrap();
     std::fs::write(&file, recording.page()).unwrap();
@@ -88,7 +88,7 @@ fn sample<E: Engine>(default_seeds: Range<u64>, is_large: bool) {
                     .for_each(|(mark, count)| *counts.entry(mark).or_default() += count);
             }
             Err(failed) => {
-                failures.push((seed, failed.law));
+                failures.push((seed, failed.property));
                 if let Some(directory) = std::env::var_os("QUORATE_HTML") {
                     write_page::<E>(seed, failed, directory.as_ref());
                 }

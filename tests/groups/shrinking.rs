@@ -36,12 +36,12 @@ impl Disk for WipedOnKill {
         self.0 = Files::new(u64::MAX);
     }
 
-    fn strike(&mut self, fault: DiskFault, random: &mut Random) -> bool {
-        self.0.strike(fault, random)
+    fn inject(&mut self, fault: DiskFault, random: &mut Random) -> bool {
+        self.0.inject(fault, random)
     }
 
-    fn calm(&mut self) {
-        self.0.calm();
+    fn cancel_faults(&mut self) {
+        self.0.cancel_faults();
     }
 }
 
@@ -54,9 +54,14 @@ fn buggy_disk(seed: u64) -> WipedOnKill {
 /// [`WipedOnKill`].
 fn plan_with_kills() -> Plan {
     let mut plan = Plan::quiet(1, 3, 4);
-    plan.faults = vec![Fault::Pause, Fault::Partition, Fault::Storm, Fault::Kill];
+    plan.faults = vec![
+        Fault::Pause,
+        Fault::Partition,
+        Fault::NetworkBurst,
+        Fault::Kill,
+    ];
     plan.group_faults = vec![GroupFault::Transfer];
-    (plan.gap, plan.duration) = (Duration::from_millis(200), Duration::from_secs(30));
+    (plan.fault_interval, plan.duration) = (Duration::from_millis(200), Duration::from_secs(30));
     plan
 }
 
@@ -68,10 +73,10 @@ fn failure(plan: &Plan) -> Option<Failed> {
 fn shrink_failing_plan_keeps_only_the_cause() {
     let plan = plan_with_kills();
     let failed = failure(&plan).unwrap();
-    assert_eq!(failed.law, Some(Property::Disks), "{}", failed.what);
+    assert_eq!(failed.property, Some(Property::Disks), "{}", failed.what);
     let shrunk = shrink(plan.clone(), failed, 100, failure);
     assert_eq!(
-        (shrunk.failed.law, shrunk.plan.groups.len()),
+        (shrunk.failed.property, shrunk.plan.groups.len()),
         (Some(Property::Disks), 1)
     );
     assert!(
@@ -97,7 +102,7 @@ fn shrink_other_property_is_not_accepted() {
     let plan = plan_with_kills();
     let failed = failure(&plan).unwrap();
     let mut other = failed.clone();
-    other.law = Some(Property::Leaders);
+    other.property = Some(Property::Leaders);
     let shrunk = shrink(plan.clone(), failed.clone(), 20, |_| Some(other.clone()));
     assert_eq!((shrunk.failed, shrunk.runs), (failed, 20));
     assert_eq!(

@@ -88,7 +88,7 @@ fn degraded_hosts_detect_blocked_link_and_full_leader() {
         mutate(Some(bug));
         let ran = groups::run_degraded::<Raft, _>(&plan, Files::new, RaftConfig::default());
         mutate(None);
-        let property = ran.err().and_then(|failed| failed.law);
+        let property = ran.err().and_then(|failed| failed.property);
         assert!(
             matches!(property, Some(Property::Deadlines | Property::Stability)),
             "{bug}: {property:?}"

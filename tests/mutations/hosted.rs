@@ -50,7 +50,7 @@ fn each_group_property_alone_detects_its_bug() {
     let mut missed = Vec::new();
     for (property, bug) in ROWS {
         let shows = |seed: &u64| {
-            failure(bug, *seed, Some(property)).is_some_and(|it| it.law == Some(property))
+            failure(bug, *seed, Some(property)).is_some_and(|it| it.property == Some(property))
         };
         let found = (0..SEEDS).find(shows);
         println!("{property}: {bug}: {found:?}");

@@ -82,7 +82,7 @@ fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String
     Some((
         Raft::NAME.0,
         failed
-            .law
+            .property
             .map_or("an assertion".to_owned(), |property| property.to_string()),
     ))
 }

@@ -130,7 +130,7 @@ impl Medium for Files {
         self.disk.kill();
     }
 
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
         match fault {
             DiskFault::Error => self.schedule_error(ErrorKind::Other, rng),
             DiskFault::Full => self.schedule_error(ErrorKind::StorageFull, rng),
@@ -160,7 +160,7 @@ impl Medium for Files {
         true
     }
 
-    fn calm(&mut self) {
+    fn cancel_faults(&mut self) {
         self.disk.set_faults(Faults::default());
         self.plan.clear();
     }

@@ -88,14 +88,14 @@ fn page_opens_at_violation_and_escapes_text() {
     };
     let hostile = "</script><img src=x onerror=alert(1)><!-- & entry #7 \u{2028}";
     let mut recording = Recording::default();
-    recording.entitle(hostile, hostile);
-    recording.push(Event::new(5, Kind::Start).on(NodeId(1)).saying("starts"));
+    recording.set_title(hostile, hostile);
+    recording.push(Event::new(5, Kind::Start).on(NodeId(1)).with_text("starts"));
     recording.push(
         Event::new(10, Kind::Send)
             .on(NodeId(1))
             .with(NodeId(2))
             .numbered(1)
-            .saying(hostile),
+            .with_text(hostile),
     );
     recording.push(
         Event::new(20, Kind::Receive)
@@ -106,7 +106,7 @@ fn page_opens_at_violation_and_escapes_text() {
     recording.push(
         Event::new(30, Kind::Violation)
             .on(NodeId(2))
-            .saying(format!("a rule: {hostile}")),
+            .with_text(format!("a rule: {hostile}")),
     );
     let script = r#"
         return [document.title, text("rule"), text("seen"), text("now"), document.images.length,

@@ -2,9 +2,9 @@
 //!
 //! A new disk starts a rejoin when the other members have recorded a different disk for its node.
 //! The new disk asks **every** other member to record it. It can vote once each of those members
-//! has durably done so and has transferred its registers. For each register, the new disk adopts the
-//! highest promised ballot and the highest accepted ballot of any member. That is sufficient for
-//! two reasons:
+//! has durably done so and has transferred its registers. For each register, the new disk adopts
+//! the highest promised ballot and the highest accepted ballot of any member. That is sufficient
+//! for two reasons:
 //!
 //! * An acceptance of the lost disk matters only if the proposer counted it before recording the
 //!   new disk. That proposer had durably accepted the same state before sending it, and transfers

@@ -247,7 +247,7 @@ fn overwritten_proposal_is_aborted() {
     cluster.run(timing().heartbeat * 3);
     let (settled, commit) = *cluster
         .member(1)
-        .settled
+        .aborted_below
         .last()
         .expect("node 1 learns of the later leader");
     assert!(settled > generation && commit >= Index(2));

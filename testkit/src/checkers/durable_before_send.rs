@@ -6,7 +6,7 @@ use quorate_consensus_api::{Engine, PeerProgress, Role};
 
 use super::memberships::Memberships;
 use super::{Checked, require};
-use crate::cluster::{Member, Violation};
+use crate::cluster::{Member, MemberPosition, Violation};
 
 /// The name that selects this checker, as listed in the public `CHECKERS`.
 pub(super) const NAME: &str = "speech";
@@ -16,7 +16,7 @@ pub(super) const NAME: &str = "speech";
 pub(super) fn stepped<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],
-    at: usize,
+    at: MemberPosition,
     began_to_lead: bool,
 ) -> Result<u64, Violation> {
     let Some(engine) = members[at].engine() else {
@@ -46,7 +46,7 @@ pub(super) fn stepped<E: Engine>(
 fn votes_are_durable<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],
-    at: usize,
+    at: MemberPosition,
 ) -> Checked {
     let Some(status) = members[at].engine().map(Engine::standing) else {
         return Ok(());
@@ -84,7 +84,7 @@ fn votes_are_durable<E: Engine>(
 
 fn acknowledged_is_durable<E: Engine>(
     members: &[Member<E>],
-    at: usize,
+    at: MemberPosition,
     progress: PeerProgress,
 ) -> Checked {
     let Some(peer) = members.iter().find(|member| member.id == progress.peer) else {

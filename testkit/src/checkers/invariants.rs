@@ -1,10 +1,8 @@
 //! The engine's own invariants: of one state, of one step, and of the whole cluster.
-//!
-//! A parameter `at` is a node's position in `members`.
 
 use quorate_consensus_api::Engine;
 
-use crate::cluster::Member;
+use crate::cluster::{Member, MemberPosition};
 
 pub(super) const NAME: &str = "invariants";
 
@@ -28,7 +26,7 @@ impl<E: Engine> EngineChecker<E> {
     pub(super) fn stepped(
         &mut self,
         members: &[Member<E>],
-        at: usize,
+        at: MemberPosition,
         counts: impl Fn(&Member<E>) -> bool,
     ) -> u64 {
         let Some(after) = members[at].engine() else {
@@ -48,7 +46,7 @@ impl<E: Engine> EngineChecker<E> {
         checks
     }
 
-    pub(super) fn crashed(&mut self, at: usize) {
+    pub(super) fn crashed(&mut self, at: MemberPosition) {
         self.before[at] = None;
     }
 }

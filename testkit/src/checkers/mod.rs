@@ -2,8 +2,6 @@
 //! step, and work with any engine.
 //!
 //! [`Run::watched_by`](crate::simulator::Run::watched_by) enables a single checker.
-//!
-//! A parameter `at` is a node's position in `members`.
 
 mod agreement;
 mod answers;
@@ -35,8 +33,8 @@ use quorate_consensus_api::{
 use quorate_node::SessionAnswer;
 
 use crate::cluster::{
-    AdminRequestRecord, AdminRequests, History, Member, SessionRequest, SessionRequests, Violation,
-    fingerprint,
+    AdminRequestRecord, AdminRequests, History, Member, MemberPosition, SessionRequest,
+    SessionRequests, Violation, fingerprint,
 };
 
 /// The checksum and the proposal sequence of an entry. Both are equal on every node once the entry
@@ -131,7 +129,7 @@ impl<E: Engine> Checkers<E> {
         &mut self,
         now: Time,
         members: &[Member<E>],
-        at: usize,
+        at: MemberPosition,
         before: EngineStatus,
         checks: &mut u64,
     ) -> Checked {
@@ -181,7 +179,7 @@ impl<E: Engine> Checkers<E> {
     }
 
     /// Runs the checks after a write has become durable.
-    pub(crate) fn written(&mut self, members: &[Member<E>], at: usize) -> Checked {
+    pub(crate) fn written(&mut self, members: &[Member<E>], at: MemberPosition) -> Checked {
         if self.enabled.has(matching::NAME) {
             self.matching.written(&members[at], E::CAPABILITIES.holes)?;
         }
@@ -191,19 +189,19 @@ impl<E: Engine> Checkers<E> {
         Ok(())
     }
 
-    pub(crate) fn crashed(&mut self, at: usize) {
+    pub(crate) fn crashed(&mut self, at: MemberPosition) {
         self.invariants.crashed(at);
         self.monotonicity.crashed(at);
     }
 
     /// Resets the checkers' state for a member whose disk was replaced.
-    pub(crate) fn wiped(&mut self, member: &Member<E>, at: usize) {
+    pub(crate) fn wiped(&mut self, member: &Member<E>, at: MemberPosition) {
         self.monotonicity.wiped(at);
         self.matching.wiped(member.id);
         self.chosen.wiped(member.id);
     }
 
-    pub(crate) fn restarted(&mut self, member: &Member<E>, at: usize) -> Checked {
+    pub(crate) fn restarted(&mut self, member: &Member<E>, at: MemberPosition) -> Checked {
         if self.enabled.has(monotonicity::NAME) {
             self.monotonicity.stepped(member, at)
         } else {
@@ -216,7 +214,7 @@ impl<E: Engine> Checkers<E> {
     pub(crate) fn applied(
         &mut self,
         members: &[Member<E>],
-        at: usize,
+        at: MemberPosition,
         entry: &Entry,
         digest: u64,
     ) -> Checked {
@@ -267,9 +265,9 @@ impl<E: Engine> Checkers<E> {
     }
 
     /// Checks a repeated response to a command in a session.
-    pub(crate) fn repeated(&self, ticket: u64, before: &Bytes, response: &Bytes) -> Checked {
+    pub(crate) fn repeated(&self, request_id: u64, before: &Bytes, response: &Bytes) -> Checked {
         if self.enabled.has(sessions::NAME) {
-            sessions::repeated(ticket, before, response)
+            sessions::repeated(request_id, before, response)
         } else {
             Ok(())
         }
@@ -278,12 +276,12 @@ impl<E: Engine> Checkers<E> {
     /// Checks an unexpected reply to a request in a session.
     pub(crate) fn unexpected_reply(
         &self,
-        ticket: u64,
+        request_id: u64,
         request: &SessionRequest,
         reply: &Result<SessionAnswer, Error>,
     ) -> Checked {
         if self.enabled.has(sessions::NAME) {
-            sessions::unexpected_reply(ticket, request, reply)
+            sessions::unexpected_reply(request_id, request, reply)
         } else {
             Ok(())
         }

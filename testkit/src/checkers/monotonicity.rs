@@ -4,7 +4,7 @@
 use quorate_consensus_api::{Engine, Index};
 
 use super::{Checked, require};
-use crate::cluster::Member;
+use crate::cluster::{Member, MemberPosition};
 
 /// The name that selects this checker, as listed in the public `CHECKERS`.
 pub(super) const NAME: &str = "monotony";
@@ -31,7 +31,7 @@ impl Monotonicity {
         }
     }
 
-    pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>, at: usize) -> Checked {
+    pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>, at: MemberPosition) -> Checked {
         let Some(engine) = member.engine() else {
             return Ok(());
         };
@@ -72,7 +72,7 @@ impl Monotonicity {
         Ok(())
     }
 
-    pub(super) fn crashed(&mut self, at: usize) {
+    pub(super) fn crashed(&mut self, at: MemberPosition) {
         // Volatile state may be lost.
         let durable_snapshot = self.seen[at].durable_snapshot;
         self.seen[at] = Seen {
@@ -82,7 +82,7 @@ impl Monotonicity {
     }
 
     /// Resets all lower bounds of a member whose disk was replaced.
-    pub(super) fn wiped(&mut self, at: usize) {
+    pub(super) fn wiped(&mut self, at: MemberPosition) {
         self.seen[at] = Seen::default();
     }
 }

@@ -11,14 +11,14 @@ use crate::cluster::{IN_SESSION, Ledger, SessionRequest, SessionRequests};
 pub(super) const NAME: &str = "sessions";
 
 /// Checks that a repeated response equals the earlier response.
-pub(super) fn repeated(ticket: u64, before: &Bytes, response_bytes: &Bytes) -> Checked {
+pub(super) fn repeated(request_id: u64, before: &Bytes, response_bytes: &Bytes) -> Checked {
     require(
         before == response_bytes,
         "a repeated command is answered the same",
         || {
             format!(
                 "command {} was answered {before:?}, and then {response_bytes:?}",
-                ticket & !IN_SESSION
+                request_id & !IN_SESSION
             )
         },
     )
@@ -26,7 +26,7 @@ pub(super) fn repeated(ticket: u64, before: &Bytes, response_bytes: &Bytes) -> C
 
 /// Checks a reply that is neither a response to a command nor the first opening of a session.
 pub(super) fn unexpected_reply(
-    ticket: u64,
+    request_id: u64,
     request: &SessionRequest,
     reply: &Result<SessionAnswer, Error>,
 ) -> Checked {
@@ -40,7 +40,12 @@ pub(super) fn unexpected_reply(
     require(
         is_expected,
         "a command in a session gets a response, or its session has ended",
-        || format!("command {} of {request:?}: {reply:?}", ticket & !IN_SESSION),
+        || {
+            format!(
+                "command {} of {request:?}: {reply:?}",
+                request_id & !IN_SESSION
+            )
+        },
     )
 }
 
@@ -55,7 +60,7 @@ pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Chec
         let what = format!("command {} was applied twice", twice & !IN_SESSION);
         return violated("no numbered command is applied twice", what);
     }
-    for (ticket, request) in session_requests
+    for (request_id, request) in session_requests
         .requests()
         .filter(|(_, request)| request.session.is_some())
     {
@@ -63,7 +68,7 @@ pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Chec
             continue;
         };
         let response = <Ledger as StateMachine>::Response::decode(response_bytes.clone());
-        let position = ledger.applied.get(&ticket);
+        let position = ledger.applied.get(&request_id);
         let is_applied = response.is_ok_and(|response| position == Some(&(response.0, response.1)));
         require(
             is_applied,

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use quorate_consensus_api::{Engine, NodeId, Role};
 
 use super::{Checked, require};
-use crate::cluster::Member;
+use crate::cluster::{Member, MemberPosition};
 
 /// The name that selects this checker, as listed in the public `CHECKERS`.
 pub(super) const NAME: &str = "outsiders";
@@ -28,7 +28,11 @@ impl WipedMembers {
 
     /// Records the wiped members that the membership of the member at position `at` has added
     /// again.
-    pub(super) fn record_additions<E: Engine>(&mut self, members: &[Member<E>], at: usize) {
+    pub(super) fn record_additions<E: Engine>(
+        &mut self,
+        members: &[Member<E>],
+        at: MemberPosition,
+    ) {
         let Some(engine) = members[at]
             .engine()
             .filter(|_| !self.is_excluded(&members[at]))

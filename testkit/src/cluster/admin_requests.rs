@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use quorate_consensus_api::{Error, Generation, NodeId};
 use quorate_node::AdminRequest;
 
-/// All admin requests, by ticket.
+/// All admin requests, by request ID.
 #[derive(Clone, Debug, Default)]
 pub struct AdminRequests {
     pub(crate) records: BTreeMap<u64, AdminRequestRecord>,
@@ -42,12 +42,12 @@ impl AdminRequests {
     }
 
     /// Returns whether some request may add `node` again: an open request, or a request after
-    /// ticket `after` that was not rejected.
+    /// request `after` that was not rejected.
     pub(crate) fn may_add_again(&self, node: NodeId, after: u64) -> bool {
-        let may_have_effect = |ticket: u64, record: &AdminRequestRecord| match &record.end {
+        let may_have_effect = |request_id: u64, record: &AdminRequestRecord| match &record.end {
             None => true,
-            Some(Ok(())) => ticket > after,
-            Some(Err(error)) => ticket > after && error.may_have_happened(),
+            Some(Ok(())) => request_id > after,
+            Some(Err(error)) => request_id > after && error.may_have_happened(),
         };
         let adds = |record: &AdminRequestRecord| match &record.admin_request {
             AdminRequest::AddLearner { node: added, .. }
@@ -60,7 +60,7 @@ impl AdminRequests {
         };
         self.records
             .iter()
-            .any(|(ticket, record)| may_have_effect(*ticket, record) && adds(record))
+            .any(|(request_id, record)| may_have_effect(*request_id, record) && adds(record))
     }
 
     /// Ends the open requests of a crashed incarnation with an unknown outcome.

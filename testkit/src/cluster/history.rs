@@ -148,7 +148,7 @@ impl History {
                     ..
                 },
                 true,
-            )) => "reads out of a lease",
+            )) => "reads served under a lease",
             Some((
                 Kind::Read {
                     level: ReadLevel::Lease,
@@ -162,21 +162,21 @@ impl History {
                     ..
                 },
                 _,
-            )) => "reads of one's own writes",
+            )) => "reads of the client's own writes",
             Some((
                 Kind::Read {
                     level: ReadLevel::Stale { .. },
                     ..
                 },
                 true,
-            )) => "stale reads at once",
+            )) => "stale reads served locally",
             Some((
                 Kind::Read {
                     level: ReadLevel::Stale { .. },
                     ..
                 },
                 false,
-            )) => "stale reads that asked",
+            )) => "stale reads that needed a read index",
             _ => "reads answered",
         }
     }

@@ -39,10 +39,10 @@ pub trait Medium: fmt::Debug + 'static {
     fn kill(&mut self);
 
     /// Injects a fault. Returns false if this disk does not support the fault.
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
 
     /// Cancels all pending faults.
-    fn calm(&mut self);
+    fn cancel_faults(&mut self);
 }
 
 /// The contents of a log that was just opened.
@@ -157,10 +157,10 @@ impl<M: Medium> Backing for OnMedium<M> {
     }
 
     fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
-        self.medium.strike(fault, rng)
+        self.medium.inject(fault, rng)
     }
 
     fn cancel_faults(&mut self) {
-        self.medium.calm();
+        self.medium.cancel_faults();
     }
 }

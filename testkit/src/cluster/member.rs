@@ -17,7 +17,10 @@ use super::machine::Ledger;
 use super::split_snapshot;
 use crate::Random;
 
-/// The number of a client's operation. It is also the ticket of the proposal or read.
+/// A node's position in the simulation's list of members, from 0.
+pub(crate) type MemberPosition = usize;
+
+/// The number of a client's operation. The replica returns it with the result.
 pub(crate) type OpId = u64;
 
 /// Interval at which a new version of the state machine is released.
@@ -40,7 +43,7 @@ pub struct Member<E: Engine> {
     /// End of the current pause.
     pub(crate) paused_until: Time,
     /// Whether the node is permanently down: its disk is corrupt, or it was removed and shut down.
-    pub(crate) lost: bool,
+    pub(crate) is_down_permanently: bool,
     /// Whether the node's disk was replaced by an empty disk.
     pub(crate) wiped: bool,
     /// Whether other members have rejected the node's disk.
@@ -104,7 +107,7 @@ impl<E: Engine> Member<E> {
             disk,
             limits: Limits::default(),
             paused_until: Time::ZERO,
-            lost: false,
+            is_down_permanently: false,
             wiped: false,
             refused: false,
             wall_offset_ms,

@@ -21,7 +21,7 @@ pub(crate) use limits::Limits;
 pub use machine::{KEYS, Ledger};
 pub use medium::Medium;
 pub use member::Member;
-pub(crate) use member::{ClockError, OpId, Running};
+pub(crate) use member::{ClockError, MemberPosition, OpId, Running};
 pub(crate) use sessions::IN_SESSION;
 pub use sessions::{Request as SessionRequest, SessionRequests};
 

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_consensus_api::SessionId;
 
-/// The bit that marks the tickets and the commands of clients with sessions.
+/// The bit that marks the request IDs and the commands of clients with sessions.
 pub(crate) const IN_SESSION: u64 = 1 << 63;
 
-/// All requests in sessions, by ticket.
+/// All requests in sessions, by request ID.
 #[derive(Clone, Debug, Default)]
 pub struct SessionRequests {
     pub(crate) requests: BTreeMap<u64, Request>,
     /// The current session of each client, if it has one.
     pub(crate) clients: BTreeMap<u64, Option<SessionId>>,
-    /// The last ticket, without the bit `IN_SESSION`.
+    /// The last request ID, without the bit `IN_SESSION`.
     newest: u64,
 }
 
@@ -36,12 +36,12 @@ pub struct Request {
 const IN_FLIGHT_MAX: usize = 3;
 
 impl SessionRequests {
-    /// Returns the requests with their tickets. A ticket is also the number of the request's
+    /// Returns the requests with their request IDs. A request ID is also the number of the request's
     /// command.
     pub fn requests(&self) -> impl Iterator<Item = (u64, &Request)> {
         self.requests
             .iter()
-            .map(|(ticket, request)| (*ticket, request))
+            .map(|(request_id, request)| (*request_id, request))
     }
 
     /// Returns whether no client waits for a response.
@@ -51,7 +51,7 @@ impl SessionRequests {
             .all(|request| request.answer.is_some() || request.ended)
     }
 
-    /// Records a client's next request, and returns its ticket. Returns `None` if the client has
+    /// Records a client's next request, and returns its request ID. Returns `None` if the client has
     /// too many requests in flight.
     pub(crate) fn begin(&mut self, client: u64) -> Option<u64> {
         let session = *self.clients.entry(client).or_default();
@@ -65,9 +65,9 @@ impl SessionRequests {
         }
         let sequence = self.requests.values().filter(of_session).count() as u64 + 1;
         self.newest += 1;
-        let ticket = IN_SESSION | self.newest;
+        let request_id = IN_SESSION | self.newest;
         self.requests.insert(
-            ticket,
+            request_id,
             Request {
                 client,
                 session,
@@ -76,7 +76,7 @@ impl SessionRequests {
                 ended: false,
             },
         );
-        Some(ticket)
+        Some(request_id)
     }
 
     /// Returns the lowest sequence number without a response in `session`, or `u64::MAX` if there

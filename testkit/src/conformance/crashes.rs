@@ -110,10 +110,10 @@ fn write_until_power_fails<S: LogStorage>(
     for (at, batch) in batches.iter().enumerate() {
         let submitted = log.submit(batch.clone());
         // Alternates between single writes and pipelined writes.
-        let settles = at % 5 < 2 || at + 1 == batches.len();
+        let waits = at % 5 < 2 || at + 1 == batches.len();
         let is_ok = submitted.is_ok_and(|seq| {
             submitted_seqs.push(seq);
-            !settles || log.settle().is_ok()
+            !waits || log.wait_until_durable().is_ok()
         });
         if !is_ok {
             let durable = submitted_seqs

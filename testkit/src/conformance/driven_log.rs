@@ -58,7 +58,7 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
         mut log: DrivenLog<S>,
         model: &Model,
     ) -> Result<DrivenLog<S>, Broken> {
-        log.settle()?;
+        log.wait_until_durable()?;
         let difference = model.difference_of_entries(&log.entries()?);
         require(difference.is_none(), self.promise, || {
             difference.unwrap_or_default()
@@ -161,7 +161,7 @@ impl<S: LogStorage> DrivenLog<S> {
     }
 
     /// Waits until all submitted batches are durable. Trailing lazy batches may stay pending.
-    pub(crate) fn settle(&mut self) -> Result<(), Broken> {
+    pub(crate) fn wait_until_durable(&mut self) -> Result<(), Broken> {
         while self.durable < self.last_synced {
             self.next_durable()?;
         }
@@ -170,8 +170,8 @@ impl<S: LogStorage> DrivenLog<S> {
 
     /// Waits until all submitted batches are durable, and gives trailing lazy batches
     /// `LAZY_TIMEOUT` to be written.
-    pub(crate) fn settle_with_lazy(&mut self) -> Result<(), Broken> {
-        self.settle()?;
+    pub(crate) fn wait_until_durable_with_lazy(&mut self) -> Result<(), Broken> {
+        self.wait_until_durable()?;
         while self.durable < self.submitted {
             match wait_up_to(LAZY_TIMEOUT, poll_fn(|cx| self.log.poll_durable(cx))) {
                 None => break,

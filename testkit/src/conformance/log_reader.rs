@@ -44,7 +44,7 @@ pub fn bytes_max<O: FnMut() -> S, S: LogStorage>(
         entry_sizes.map(|(index, bytes)| Op::Put(entry(index, 1, bytes))),
         &mut model,
     )?;
-    log.settle()?;
+    log.wait_until_durable()?;
     for (first, end) in [
         (0, u64::MAX),
         (1, 5),
@@ -141,7 +141,7 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(
                     log.next_durable()?;
                 }
             }
-            log.settle()?;
+            log.wait_until_durable()?;
             let seen = round_of(&log.read(0, 100, usize::MAX)?, ROUNDS);
             seen.map(drop)
                 .map_err(|what| Broken::new(WHOLE_BATCHES, what))

@@ -76,7 +76,7 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(
     require_new(&log)?;
     let store = log.store;
     log.write(puts(1, 3, 1), &mut Model::default())?;
-    log.settle()?;
+    log.wait_until_durable()?;
     drop(log);
     let log = DrivenLog::attach(open(), ATTACHED)?;
     let before = (log.summary.clone(), log.entries()?);
@@ -165,7 +165,7 @@ fn check_ordered<O: FnMut() -> S, S: LogStorage>(
             log.write([Op::TruncateFrom(Index(round + 2))], &mut model)?;
         }
         if round % 4 == 0 {
-            log.settle()?;
+            log.wait_until_durable()?;
         }
     }
     let mut log = location.verify(log, &model)?;
@@ -250,10 +250,10 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
     log.write(puts(5, 6, 1), &mut model)?;
     log = location.verify(log, &model)?;
     log.write([Op::Watermark(Index(5))], &mut model)?;
-    log.settle_with_lazy()?;
+    log.wait_until_durable_with_lazy()?;
     // A lower watermark has no effect.
     log.write([Op::Watermark(Index(3))], &mut model)?;
-    log.settle_with_lazy()?;
+    log.wait_until_durable_with_lazy()?;
     log = location.reopen(log)?;
     let difference = model.difference(&log.summary, &log.entries()?);
     require(difference.is_none(), LAZY, || {
@@ -313,7 +313,7 @@ pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(
         for batch in &batches[..count] {
             log.submit(batch.clone())?;
         }
-        log.settle_with_lazy()?;
+        log.wait_until_durable_with_lazy()?;
         let log = location.reopen(log)?;
         check_prefix_of_batches(&log, &batches[..count], count)?;
     }
@@ -328,7 +328,7 @@ fn reopen_after_each<O: FnMut() -> S, S: LogStorage>(
     require_new(&log)?;
     for (at, batch) in batches.iter().enumerate() {
         log.submit(batch.clone())?;
-        log.settle_with_lazy()?;
+        log.wait_until_durable_with_lazy()?;
         log = location.reopen(log)?;
         check_prefix_of_batches(&log, &batches[..=at], at + 1)?;
     }

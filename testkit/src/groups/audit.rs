@@ -158,7 +158,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
                 .state
                 .lock()
                 .findings
-                .count("ends amid batches of several groups");
+                .count("crashes while several groups write");
         }
         for group in self
             .storage
@@ -227,7 +227,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
                 .state
                 .lock()
                 .findings
-                .count("compactions that a storage asked for");
+                .count("compactions requested by a storage");
         }
         Ok(())
     }

@@ -31,13 +31,13 @@ impl<E: Engine> Service<E> {
         process.record(Kind::Request, |event| {
             event
                 .numbered(command)
-                .saying(format!("write {command} to group {group}"))
+                .with_text(format!("write {command} to group {group}"))
         });
         let response = self
             .await_response(group, replica.propose((command, vec![0xa5; bytes])))
             .await;
         process.record(Kind::Answer, |event| {
-            event.numbered(command).saying(format!("{response:?}"))
+            event.numbered(command).with_text(format!("{response:?}"))
         });
         let (outcome, what) = match &response {
             Ok((index, offset, _)) => (

@@ -208,9 +208,9 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Runs until `task` ends, and returns its result. Returns `None` if the task dies or exceeds
-    /// the timeout [`Setup::patience`](crate::hosts::Setup::patience).
+    /// the timeout [`Setup::call_timeout`](crate::hosts::Setup::call_timeout).
     pub fn wait<T>(&mut self, task: Task<T>) -> Option<T> {
-        self.run_until(self.plan.setup.patience, |_| task.is_over());
+        self.run_until(self.plan.setup.call_timeout, |_| task.is_over());
         task.take()
     }
 
@@ -270,7 +270,7 @@ impl<E: Engine> Cluster<E> {
                 .and_then(|service| self.supervise(service, group, is_due));
             let condition = match (health, service) {
                 (Health::Down | Health::Paused, _) => MemberHealth::Down,
-                (Health::Well, Some(service))
+                (Health::Healthy, Some(service))
                     if replica.is_some() && placement.stalled_until <= now =>
                 {
                     MemberHealth::Healthy {
@@ -278,7 +278,7 @@ impl<E: Engine> Cluster<E> {
                         quiesces: service.quiesces,
                     }
                 }
-                (Health::Well, Some(service))
+                (Health::Healthy, Some(service))
                     if replica.is_none() && !service.is_stopping(group) =>
                 {
                     MemberHealth::Down
@@ -380,7 +380,7 @@ impl<E: Engine> Cluster<E> {
                 self.simulation.log_event(Kind::Note, *node, text);
             }
             if quiescent.is_some() {
-                self.state.lock().findings.count("quiesces");
+                self.state.lock().findings.count("replicas quiesced");
             }
         }
     }
@@ -394,7 +394,7 @@ impl<E: Engine> Scenario for Cluster<E> {
     }
 
     fn poll_interval(&self) -> Duration {
-        self.plan.look_every
+        self.plan.poll_interval
     }
 
     /// Checks all groups, and starts the replicas that should be running and are not.

@@ -14,12 +14,12 @@ const ALWAYS: [&str; 8] = [
     "lease reads answered",
     "snapshots taken",
     "snapshots restored",
-    "compactions that a storage asked for",
-    "ends amid batches of several groups",
+    "compactions requested by a storage",
+    "crashes while several groups write",
 ];
 
-/// Marks that need an engine with a leader. `quiesces` counts the times that a replica quiesced.
-const WITH_LEADERS: [&str; 1] = ["quiesces"];
+/// Marks that need an engine with a leader.
+const WITH_LEADERS: [&str; 1] = ["replicas quiesced"];
 
 /// Marks that need membership changes, and about 20 seeds.
 const WITH_CHANGES: [&str; 2] = ["replicas replaced", "logs lost"];

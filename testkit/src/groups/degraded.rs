@@ -156,9 +156,11 @@ impl Writer {
         let has_succeeded = process.timeout(limit, attempts).await.is_some();
         let mut state = state.lock();
         if has_succeeded && self.bytes == LARGE_BYTES {
-            state.findings.count("large commands in time on thin links");
+            state
+                .findings
+                .count("large commands on slow links answered by their deadline");
         } else if has_succeeded {
-            state.findings.count("requests in time");
+            state.findings.count("requests answered by their deadline");
         } else if !process.is_recovery_phase() {
             let what = format!(
                 "{}, but a write of {} bytes on node {} was sent at {sent_at:?}, and was due at {deadline:?}",

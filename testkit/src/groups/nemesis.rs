@@ -32,7 +32,7 @@ pub struct Report {
 #[non_exhaustive]
 pub struct Failed {
     /// The violated property, or `None` after a panic.
-    pub law: Option<Property>,
+    pub property: Option<Property>,
     /// The group in which the property was violated, if the violation concerns a single group.
     pub group: Option<GroupId>,
     /// The seed, the observed state, and the last lines of the journal.
@@ -121,7 +121,7 @@ impl<E: Engine> Cluster<E> {
         });
         let simulated = self.simulation.now();
         let state = self.state.lock();
-        let law = state
+        let property = state
             .findings
             .violations()
             .first()
@@ -133,7 +133,7 @@ impl<E: Engine> Cluster<E> {
                 counts: state.findings.counts().clone(),
             }),
             Err(what) => Err(Failed {
-                law,
+                property,
                 group: state.violation_group,
                 what,
             }),
@@ -174,7 +174,7 @@ impl<E: Engine> Cluster<E> {
                     self.inject_random_fault(is_long, &mut rng);
                 }
                 // Some faults follow each other closely.
-                let micros = faults.below(self.plan.gap.as_micros() as u64 * 5 / 2)
+                let micros = faults.below(self.plan.fault_interval.as_micros() as u64 * 5 / 2)
                     >> faults.choose([0, 0, 0, 0, 5]);
                 fault_at = now
                     + if is_long {
@@ -190,7 +190,7 @@ impl<E: Engine> Cluster<E> {
                     loads.values_mut().for_each(|(period, _)| *period = idle);
                 }
             }
-            let round = self.plan.look_every.as_micros() as u64;
+            let round = self.plan.poll_interval.as_micros() as u64;
             self.run_for(Duration::from_micros(rounds.between(round / 2, round)));
         }
     }
@@ -207,7 +207,7 @@ impl<E: Engine> Cluster<E> {
             Some(ReadLevel::Lease),
         ]);
         let bytes = rng.below(period.padding_bytes_max) as usize;
-        let wait = Duration::from_micros(rng.below(self.plan.look_every.as_micros() as u64));
+        let wait = Duration::from_micros(rng.below(self.plan.poll_interval.as_micros() as u64));
         self.simulation
             .spawn(node, move |service, process| async move {
                 process.sleep(wait).await;

@@ -204,7 +204,10 @@ impl<E: Engine> Cluster<E> {
             .leader(group)
             .filter(|_| rng.one_in(2))
             .unwrap_or(member);
-        let is_active = matches!(self.simulation.health(node), Health::Well | Health::Ailing);
+        let is_active = matches!(
+            self.simulation.health(node),
+            Health::Healthy | Health::Degraded
+        );
         match fault {
             GroupFault::Restart if is_active => self.stop(node, group, duration, rng.one_in(2)),
             GroupFault::Stall => self.stall(node, group, duration),

@@ -59,7 +59,7 @@ pub struct Plan {
     /// The groups at the start, with their initial members.
     pub groups: BTreeMap<GroupId, Vec<NodeId>>,
     /// The hosts that start without support for host heartbeats. Their groups never quiesce.
-    pub restless: Vec<NodeId>,
+    pub without_host_heartbeats: Vec<NodeId>,
     /// The configuration of all hosts. Support for host heartbeats is set per host instead.
     pub host_config: HostConfig,
     /// The configuration of all groups.
@@ -69,11 +69,11 @@ pub struct Plan {
     /// The kinds of group faults that [`run`](super::run) draws from.
     pub group_faults: Vec<GroupFault>,
     /// Mean interval between faults.
-    pub gap: Duration,
+    pub fault_interval: Duration,
     /// Duration of the fault phase.
     pub duration: Duration,
     /// Interval at which the checkers poll all replicas.
-    pub look_every: Duration,
+    pub poll_interval: Duration,
     /// The only property to check. `None` checks all properties.
     pub watched_by: Option<Property>,
 }
@@ -87,14 +87,14 @@ impl Plan {
             groups: (1..=groups)
                 .map(|group| (GroupId(group), (1..=nodes).map(NodeId).collect()))
                 .collect(),
-            restless: Vec::new(),
+            without_host_heartbeats: Vec::new(),
             host_config: HostConfig::default(),
             config: NodeConfig::default(),
             faults: Vec::new(),
             group_faults: Vec::new(),
-            gap: Duration::from_secs(1),
+            fault_interval: Duration::from_secs(1),
             duration: Duration::from_secs(40),
-            look_every: Duration::from_millis(20),
+            poll_interval: Duration::from_millis(20),
             watched_by: None,
         }
     }
@@ -122,9 +122,10 @@ impl Plan {
             .filter(|_| rng.one_in(odds))
             .collect();
         if plan.group_faults.contains(&GroupFault::Version) {
-            plan.restless = (1..=nodes).map(NodeId).filter(|_| rng.one_in(2)).collect();
+            plan.without_host_heartbeats =
+                (1..=nodes).map(NodeId).filter(|_| rng.one_in(2)).collect();
         }
-        plan.gap = Duration::from_millis(rng.choose([200, 600, 2000]));
+        plan.fault_interval = Duration::from_millis(rng.choose([200, 600, 2000]));
         plan.setup.fault_duration_max = Duration::from_secs(rng.choose([2, 6, 15]));
         plan.setup.drift_ppm_max = rng.choose([100, 20_000]);
         let slowest = Duration::from_millis(rng.choose([2, 10, 30]));

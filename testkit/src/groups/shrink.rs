@@ -31,9 +31,9 @@ pub fn shrink(
     runs_max: u64,
     mut fails: impl FnMut(&Plan) -> Option<Failed>,
 ) -> Shrunk {
-    let property = failed.law;
+    let property = failed.property;
     let mut shrinker = Shrinker::new(plan, failed, runs_max, |plan: &Plan| {
-        fails(plan).filter(|failed| failed.law == property)
+        fails(plan).filter(|failed| failed.property == property)
     });
     let millis = |plan: &Plan| plan.duration.as_millis() as u64;
     let with_millis = |plan: &Plan, millis| Plan {

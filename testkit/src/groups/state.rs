@@ -58,7 +58,7 @@ pub(super) struct Placement {
 
 impl ClusterState {
     pub(super) fn new(plan: &Plan) -> Self {
-        let without_heartbeats = plan.restless.iter().copied().collect();
+        let without_heartbeats = plan.without_host_heartbeats.iter().copied().collect();
         let applies_ahead = plan.config.apply_ahead_bytes_max > 0;
         let findings = Findings::new(plan.watched_by);
         let mut state = Self {

@@ -47,9 +47,9 @@ pub trait Disk: 'static {
     fn kill(&mut self);
 
     /// Injects a fault. Returns false if this disk does not support the fault.
-    fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
+    fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
 
-    /// Limits the free space to `bytes`, until [`calm`](Self::calm). Returns false if this disk has
+    /// Limits the free space to `bytes`, until [`cancel_faults`](Self::cancel_faults). Returns false if this disk has
     /// no size, which is the default.
     fn limit_free_space(&mut self, bytes: u64) -> bool {
         let _ = bytes;
@@ -57,7 +57,7 @@ pub trait Disk: 'static {
     }
 
     /// Cancels all pending faults.
-    fn calm(&mut self);
+    fn cancel_faults(&mut self);
 }
 
 /// A storage that writes and syncs only after the disk's latency. Meanwhile the batches of several

@@ -49,7 +49,7 @@ pub enum Fault {
     /// Some links are cut, in one direction or in both.
     Cut,
     /// A burst of network faults: frames are lost, delayed and duplicated.
-    Storm,
+    NetworkBurst,
     /// A read, a write or a sync fails.
     DiskError,
     /// A disk is full.
@@ -69,7 +69,7 @@ impl Fault {
         Self::Pause,
         Self::Partition,
         Self::Cut,
-        Self::Storm,
+        Self::NetworkBurst,
         Self::DiskError,
         Self::DiskFull,
         Self::DiskStall,
@@ -84,7 +84,7 @@ impl Fault {
         Self::Pause,
         Self::Partition,
         Self::Cut,
-        Self::Storm,
+        Self::NetworkBurst,
         Self::DiskStall,
     ];
 }
@@ -264,7 +264,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     pub fn stop_faults(&mut self) {
         self.log("faults stop");
         self.heal();
-        self.set_network_faults(self.setup.weather.clone());
+        self.set_network_faults(self.setup.network_faults.clone());
         self.sockets.lock().network.clear_bandwidths();
         for node in self.nodes() {
             self.crash_if_pending(node);
@@ -364,11 +364,11 @@ fn until_when(until: Duration) -> String {
 /// Random faults. Each fault ends by itself, within
 /// [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
 impl<A: Clone + Send + 'static> Simulation<A> {
-    /// Runs for `duration`, and injects a fault of one of `kinds` every `gap` on average.
-    pub fn run_with_faults(&mut self, kinds: &[Fault], gap: Duration, duration: Duration) {
+    /// Runs for `duration`, and injects a fault of one of `kinds` every `interval` on average.
+    pub fn run_with_faults(&mut self, kinds: &[Fault], interval: Duration, duration: Duration) {
         let end = self.now().saturating_add(duration);
         while self.now() < end {
-            let wait = draw_interval(&mut self.rng, gap, Resolution::Nanos);
+            let wait = draw_interval(&mut self.rng, interval, Resolution::Nanos);
             self.run_for(wait.min(end.saturating_sub(self.now())));
             let fault = self.rng.pick(kinds);
             if let Some(fault) =
@@ -421,7 +421,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                 );
                 self.cut_until(&links, until);
             }
-            Fault::Storm => self.inject_network_burst(until),
+            Fault::NetworkBurst => self.inject_network_burst(until),
             Fault::DiskError => {
                 let error = self.rng.choose(DISK_ERRORS);
                 self.inject_disk_fault_until(node, error, until);

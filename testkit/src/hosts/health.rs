@@ -9,10 +9,10 @@ use super::simulation::Simulation;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
     /// The process is running, with a healthy disk and a correct wall clock.
-    Well,
+    Healthy,
     /// The process is running, but degraded: its disk stalls or may fail, or its wall clock is
     /// wrong.
-    Ailing,
+    Degraded,
     /// The process is paused.
     Paused,
     /// No process is running.
@@ -34,9 +34,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         if now < running.paused_until {
             Health::Paused
         } else if is_disk_bad || *machine.wall.lock() != machine.normal_wall {
-            Health::Ailing
+            Health::Degraded
         } else {
-            Health::Well
+            Health::Healthy
         }
     }
 

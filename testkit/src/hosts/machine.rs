@@ -86,7 +86,7 @@ where
     }
 
     fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
-        self.disk.strike(fault, rng)
+        self.disk.inject(fault, rng)
     }
 
     fn limit_free_space(&mut self, bytes: u64) -> bool {
@@ -94,7 +94,7 @@ where
     }
 
     fn cancel_faults(&mut self) {
-        self.disk.calm();
+        self.disk.cancel_faults();
     }
 }
 

@@ -71,7 +71,7 @@ impl Scheduler {
         Self {
             queue: EventQueue::default(),
             faults: FaultSchedule::skipping(setup.skip),
-            journal: Journal::new(JOURNAL_LINES_MAX, setup.tells),
+            journal: Journal::new(JOURNAL_LINES_MAX, setup.prints_journal),
             trace: DefaultHasher::new(),
         }
     }

@@ -17,7 +17,7 @@ pub struct Setup {
     /// Number of machines. Their node ids start at 1.
     pub nodes: u64,
     /// The network's delay and fault rates at the start and in the recovery phase.
-    pub weather: NetworkFaults,
+    pub network_faults: NetworkFaults,
     /// Time that a disk takes to write and sync all queued batches.
     pub disk_delay: RangeInclusive<Duration>,
     /// Scheduling delay: the time from the wake-up of a process until it is polled. That poll also
@@ -33,9 +33,9 @@ pub struct Setup {
     /// Maximum duration of a random fault.
     pub fault_duration_max: Duration,
     /// Timeout of [`Simulation::call`](super::Simulation::call), after which the run fails.
-    pub patience: Duration,
+    pub call_timeout: Duration,
     /// Whether each journal line is also printed to standard error.
-    pub tells: bool,
+    pub prints_journal: bool,
     /// Bit mask of the random faults to skip, by their number in the run; only the first 64 can be
     /// skipped. It applies to [`Simulation::run_with_faults`](super::Simulation::run_with_faults)
     /// and [`groups::run`](crate::groups::run).
@@ -48,15 +48,15 @@ impl Setup {
         Self {
             seed,
             nodes,
-            weather: NetworkFaults::RELIABLE,
+            network_faults: NetworkFaults::RELIABLE,
             disk_delay: Duration::from_micros(100)..=Duration::from_millis(4),
             turn_delay: Duration::ZERO..=Duration::from_micros(100),
             drift_ppm_max: 500,
             wall_skew_max: Duration::from_millis(50),
             wall_bound: None,
             fault_duration_max: Duration::from_secs(5),
-            patience: Duration::from_secs(120),
-            tells: false,
+            call_timeout: Duration::from_secs(120),
+            prints_journal: false,
             skip: 0,
         }
     }

@@ -83,7 +83,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let program = Rc::new(program);
         let nodes: Vec<NodeId> = (1..=setup.nodes).map(NodeId).collect();
         let scheduler = Shared::new(Scheduler::new(&setup));
-        let network = Network::new(setup.weather.link_model(), root.stream("network", 0));
+        let network = Network::new(setup.network_faults.link_model(), root.stream("network", 0));
         let sockets = Shared::new(Sockets::new(scheduler.clone(), &nodes, network));
         let machine = |node: &NodeId| {
             let mut rng = root.stream("machine", node.0);
@@ -219,7 +219,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             .filter_map(|node| self.process(node))
         {
             process.record(Kind::Start, |event| {
-                event.saying(format!("node {} is running", process.id()))
+                event.with_text(format!("node {} is running", process.id()))
             });
         }
     }
@@ -298,7 +298,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     }
 
     /// Spawns a task, and runs until it ends. Returns `None` if the process is down or dies. Fails
-    /// the run after the timeout [`Setup::patience`].
+    /// the run after the timeout [`Setup::call_timeout`].
     #[track_caller]
     pub fn call<T, F>(
         &mut self,
@@ -310,7 +310,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         F: Future<Output = T> + Send + 'static,
     {
         let node = node.into();
-        let timeout = self.setup.patience;
+        let timeout = self.setup.call_timeout;
         let task = self.spawn(node, work);
         if !self.run_until(timeout, |_| task.is_over()) {
             self.fail(format!(

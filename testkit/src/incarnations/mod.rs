@@ -72,7 +72,7 @@ pub struct Plan {
     /// The only property to check. `None` checks all properties.
     pub watched_by: Option<Property>,
     /// Whether each journal line is also printed to standard error.
-    pub tells: bool,
+    pub prints_journal: bool,
 }
 
 impl Plan {
@@ -81,7 +81,7 @@ impl Plan {
         Self {
             seed,
             watched_by: None,
-            tells: false,
+            prints_journal: false,
         }
     }
 }

@@ -41,7 +41,8 @@ impl Incarnations {
         let root = Random::new(plan.seed);
         let mut rng = root.stream("operator", 0);
         let mut setup = Setup::new(plan.seed, HOSTS);
-        (setup.tells, setup.fault_duration_max) = (plan.tells, Duration::from_secs(3));
+        (setup.prints_journal, setup.fault_duration_max) =
+            (plan.prints_journal, Duration::from_secs(3));
         let world = Shared::new(World {
             findings: Findings::new(plan.watched_by),
             ..World::default()

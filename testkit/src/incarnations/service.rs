@@ -126,7 +126,7 @@ impl<E: Engine> Service<E> {
             && cause == StopCause::from(Incompatibility::UnexpectedInitialState)
         {
             let mut world = self.world.lock();
-            world.findings.count("given states refused");
+            world.findings.count("initial states refused");
             world.placements.insert(
                 id,
                 Placement {

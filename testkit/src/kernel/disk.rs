@@ -43,7 +43,7 @@ impl DiskFault {
             Self::Error => "disk errors",
             Self::Full => "full disks",
             Self::FailedRead => "reads failed",
-            Self::ShortWrite => "writes cut short",
+            Self::ShortWrite => "short writes",
             Self::StaysFull => "disks full for a while",
             Self::FlippedBit => "flipped bits",
             Self::ZeroedSector => "zeroed sectors",

@@ -59,7 +59,11 @@ impl Journal {
         }
         let text = text();
         self.line(now, || text.clone());
-        self.record(|| Event::when(now, kind).on_optional(node.into()).saying(text));
+        self.record(|| {
+            Event::when(now, kind)
+                .on_optional(node.into())
+                .with_text(text)
+        });
     }
 
     /// Adds a line without an event.
@@ -100,7 +104,7 @@ impl Journal {
         self.record(|| {
             Event::when(now, Kind::Violation)
                 .on_optional(node)
-                .saying(text())
+                .with_text(text())
         });
     }
 
@@ -120,7 +124,7 @@ impl Journal {
             .on(from)
             .with(to)
             .numbered(id)
-            .saying(text);
+            .with_text(text);
         recording.push(match entries {
             Some(entries) => event.about(entries.start().0, entries.end().0),
             None => event,
@@ -149,7 +153,7 @@ impl Journal {
                 .on(from)
                 .with(to)
                 .numbered(id)
-                .saying(cause)
+                .with_text(cause)
         });
     }
 }

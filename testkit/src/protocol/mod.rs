@@ -67,9 +67,9 @@ pub struct EngineMember<E: Engine> {
     pub reads: Vec<(ReadId, Result<Index, Refusal>)>,
     /// Each generation below which the engine reported uncommitted entries as aborted, with its
     /// commit index at that time.
-    pub settled: Vec<(Generation, Index)>,
+    pub aborted_below: Vec<(Generation, Index)>,
     /// The highest generation below which the engine reported outcomes as unknown.
-    pub given_up: Generation,
+    pub forgotten_below: Generation,
     /// The peers that need a snapshot from this member.
     pub snapshots_needed: Vec<u64>,
     /// The last snapshot that the member installed.
@@ -123,7 +123,7 @@ pub struct Cluster<E: Engine> {
     /// The sequence number of the last proposal.
     pub(crate) sequence: u64,
     /// Number of invariants evaluated.
-    pub laws: u64,
+    pub invariants_checked: u64,
 }
 
 /// Returns the timing of all members, which is the default timing.
@@ -164,7 +164,7 @@ impl<E: Engine> Cluster<E> {
             committed: BTreeMap::new(),
             proposed: BTreeMap::new(),
             sequence: 0,
-            laws: 0,
+            invariants_checked: 0,
         };
         initial_members
             .members()
@@ -190,8 +190,8 @@ impl<E: Engine> Cluster<E> {
             applied: Index::ZERO,
             proposals: Vec::new(),
             reads: Vec::new(),
-            settled: Vec::new(),
-            given_up: Generation::ZERO,
+            aborted_below: Vec::new(),
+            forgotten_below: Generation::ZERO,
             snapshots_needed: Vec::new(),
             restored: None,
             loading: BTreeSet::new(),

@@ -48,7 +48,7 @@ impl<E: Engine> Cluster<E> {
             .filter_map(|member| member.engine.as_ref())
             .collect();
         checks += E::check_cluster(&up);
-        self.laws += checks;
+        self.invariants_checked += checks;
         self.execute_effects(id, before.standing().commit);
         // No client will propose an entry that could carry the unsent commit index, so flush it
         // now.
@@ -80,14 +80,14 @@ impl<E: Engine> Cluster<E> {
         member
             .snapshots_needed
             .extend(effects.snapshots_needed.iter().map(|node| node.0));
-        member.given_up = member.given_up.max(effects.forgotten_below());
-        let settled = effects.aborted_below();
-        if settled > Generation::ZERO {
+        member.forgotten_below = member.forgotten_below.max(effects.forgotten_below());
+        let aborted_below = effects.aborted_below();
+        if aborted_below > Generation::ZERO {
             assert!(
                 !E::CAPABILITIES.holes,
                 "an engine with holes aborts no entry, because a later leader may adopt it"
             );
-            member.settled.push((settled, commit));
+            member.aborted_below.push((aborted_below, commit));
         }
         let restored = effects.restore.take();
         member.fatal = member.fatal.take().or(effects.fatal.take());

@@ -212,14 +212,14 @@ impl Event {
 
     /// Sets [`text`](Self::text).
     #[must_use]
-    pub fn saying(mut self, text: impl Into<String>) -> Self {
+    pub fn with_text(mut self, text: impl Into<String>) -> Self {
         self.text = text.into();
         self
     }
 
     /// Sets [`role`](Self::role) and [`term`](Self::term) from an engine status.
     #[must_use]
-    pub fn standing(mut self, status: EngineStatus) -> Self {
+    pub fn with_status(mut self, status: EngineStatus) -> Self {
         self.role = Some(status.role.as_str());
         self.term = Some(status.generation.to_string());
         self

@@ -69,7 +69,7 @@ impl Recording {
     }
 
     /// Sets the title, and the shell command that reproduces the run. `command` may be empty.
-    pub fn entitle(&mut self, title: impl Into<String>, command: impl Into<String>) {
+    pub fn set_title(&mut self, title: impl Into<String>, command: impl Into<String>) {
         (self.title, self.command) = (title.into(), command.into());
     }
 

@@ -39,7 +39,7 @@ fn full_recording_keeps_newest_events_and_node_states() {
 #[test]
 fn page_with_script_tags_in_text_escapes_them() {
     let mut recording = Recording::default();
-    recording.push(Event::new(0, Kind::Note).saying("</script><!--<script>"));
+    recording.push(Event::new(0, Kind::Note).with_text("</script><!--<script>"));
     let page = recording.page();
     assert_eq!(
         page.matches("</script>").count(),
@@ -53,11 +53,11 @@ fn page_with_script_tags_in_text_escapes_them() {
 fn text_with_any_characters_round_trips() {
     let text: String = (0..=0x2100).filter_map(char::from_u32).collect();
     let mut recording = Recording::default();
-    recording.entitle(text.clone(), "");
+    recording.set_title(text.clone(), "");
     recording.push(
         Event::new(1, Kind::Note)
             .with(NodeId(u64::MAX))
-            .saying(text.clone()),
+            .with_text(text.clone()),
     );
     let lines = parsed(&recording);
     assert_eq!(

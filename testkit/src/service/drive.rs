@@ -206,11 +206,11 @@ impl Disk for Drive {
         }
     }
 
-    fn strike(&mut self, _: DiskFault, _: &mut Random) -> bool {
+    fn inject(&mut self, _: DiskFault, _: &mut Random) -> bool {
         false
     }
 
-    fn calm(&mut self) {
+    fn cancel_faults(&mut self) {
         self.0.lock().operations_left = None;
     }
 }

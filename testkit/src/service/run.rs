@@ -366,11 +366,11 @@ impl Run {
                 run.cluster.world.lock().clients.acknowledged > Index::ZERO
             });
         }
-        let gap_millis = rng.choose([800, 2000]);
+        let fault_interval_ms = rng.choose([800, 2000]);
         let end = Duration::from_secs(FAULT_SECONDS);
         let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
         while self.simulation.now() < end {
-            self.run_for(Duration::from_millis(rng.below(2 * gap_millis)));
+            self.run_for(Duration::from_millis(rng.below(2 * fault_interval_ms)));
             inspect(&self.cluster);
             if upgrade_at <= self.simulation.now() && self.upgrade_next() {
                 upgrade_at =

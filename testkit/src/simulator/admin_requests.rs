@@ -1,7 +1,5 @@
 //! Simulated operators. They add, promote and remove members, and transfer leadership, while faults
 //! are injected.
-//!
-//! A parameter `at` is a node's position in `members`.
 
 use std::time::Duration;
 
@@ -10,7 +8,7 @@ use quorate_node::AdminRequest;
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, position};
-use crate::cluster::AdminRequestRecord;
+use crate::cluster::{AdminRequestRecord, MemberPosition};
 use crate::kernel::delay::Resolution;
 use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
@@ -67,7 +65,11 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Sends an admin request to a node, unless the node is down or paused.
-    pub(super) fn send_admin_request(&mut self, at: usize, admin_request: AdminRequest) -> Checked {
+    pub(super) fn send_admin_request(
+        &mut self,
+        at: MemberPosition,
+        admin_request: AdminRequest,
+    ) -> Checked {
         let now = self.queue.now();
         let removes_leader =
             matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
@@ -81,12 +83,12 @@ impl<E: Engine> Simulation<E> {
         else {
             return Ok(());
         };
-        let ticket = self.admin_requests.records.len() as u64 + 1;
+        let request_id = self.admin_requests.records.len() as u64 + 1;
         let leaving = leaving(running.replica.engine().membership(), &admin_request);
         let generation = running.status.generation;
         running
             .replica
-            .administer(local, admin_request.clone(), ticket);
+            .administer(local, admin_request.clone(), request_id);
         let what = || format!("an operator asks node {}: {admin_request:?}", receiver.0);
         self.journal.log(now, Kind::Request, receiver.0, what);
         let record = AdminRequestRecord {
@@ -97,7 +99,7 @@ impl<E: Engine> Simulation<E> {
             leaving,
             end: None,
         };
-        self.admin_requests.records.insert(ticket, record);
+        self.admin_requests.records.insert(request_id, record);
         self.advance_replica(at)
     }
 
@@ -146,11 +148,11 @@ impl<E: Engine> Simulation<E> {
     /// Records the outcome of an admin request.
     pub(super) fn admin_request_ended(
         &mut self,
-        ticket: u64,
+        request_id: u64,
         result: Result<(), Error>,
     ) -> Checked {
         let now = self.queue.now();
-        let Some(record) = self.admin_requests.records.get_mut(&ticket) else {
+        let Some(record) = self.admin_requests.records.get_mut(&request_id) else {
             return Ok(());
         };
         let mark = match (&result, &record.admin_request) {
@@ -163,7 +165,7 @@ impl<E: Engine> Simulation<E> {
             (Ok(()), AdminRequest::SetAddress { .. }) => "addresses changed",
             (Ok(()), AdminRequest::Readmit { .. }) => "disks replaced",
             (Ok(()), AdminRequest::Replace { .. }) => "memberships replaced",
-            (Ok(()), AdminRequest::Transfer { .. }) => "leadership handed over",
+            (Ok(()), AdminRequest::Transfer { .. }) => "leadership transferred",
         };
         let what = || {
             format!(
@@ -182,7 +184,7 @@ impl<E: Engine> Simulation<E> {
         };
         record.end = Some(result);
         self.count(mark);
-        self.schedule_retirements(ticket, leaving);
+        self.schedule_retirements(request_id, leaving);
         Ok(())
     }
 }

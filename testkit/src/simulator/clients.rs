@@ -11,7 +11,9 @@ use quorate_node::ReadLevel;
 use super::run::Checked;
 use super::{KEYS, SimEvent, Simulation, Violation};
 use crate::Random;
-use crate::cluster::{History, OpId, OperationKind as Operation, OperationResult as Outcome};
+use crate::cluster::{
+    History, MemberPosition, OpId, OperationKind as Operation, OperationResult as Outcome,
+};
 use crate::recording::{Event, Kind};
 
 /// Number of requests in a pipeline.
@@ -77,7 +79,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Returns whether a node is running, and not paused.
-    pub(super) fn takes_requests(&self, at: usize) -> bool {
+    pub(super) fn takes_requests(&self, at: MemberPosition) -> bool {
         let member = &self.members[at];
         member.running.is_some() && self.queue.now() >= member.paused_until
     }
@@ -85,7 +87,7 @@ impl<E: Engine> Simulation<E> {
     /// Passes a request to a replica, without advancing the replica. A write has `padding` bytes.
     pub(super) fn submit(
         &mut self,
-        at: usize,
+        at: MemberPosition,
         kind: Operation,
         padding: usize,
     ) -> Result<OpId, Violation> {
@@ -98,7 +100,7 @@ impl<E: Engine> Simulation<E> {
             Event::when(now, Kind::Request)
                 .on(receiver.0)
                 .numbered(op)
-                .saying(describe_request(op, kind))
+                .with_text(describe_request(op, kind))
         });
         if let Some(running) = &mut member.running {
             match kind {
@@ -113,7 +115,7 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn give_up(&mut self, op: OpId) {
         if self.history.is_open(op) {
             self.history.end(op, self.queue.now(), Outcome::Unknown);
-            self.count("requests given up");
+            self.count("requests abandoned by their client");
         }
     }
 
@@ -134,7 +136,7 @@ impl<E: Engine> Simulation<E> {
         if let Some(workload) = &mut self.workload {
             workload.fail(now, op);
         } else if !self.is_recovering() && self.rngs.client.one_in(3) {
-            self.count("requests asked again");
+            self.count("requests retried");
             self.schedule_at(now + Duration::from_millis(5), SimEvent::Retry { write });
         }
     }

@@ -1,4 +1,5 @@
-//! The coverage marks that a campaign must hit. A kind of event that never occurred was not tested.
+//! The events that a series of simulated runs must contain, by the names of their counters. A kind
+//! of event that never occurred was not tested.
 
 use std::collections::BTreeMap;
 
@@ -6,53 +7,52 @@ use quorate_consensus_api::Capabilities;
 
 use crate::kernel::coverage::missing;
 
-/// Marks that occur on every engine and every disk. `frames of nonsense` are random bytes, and
-/// `strangers' frames` come from unknown peers.
+/// Marks that occur on every engine and every disk.
 const ALWAYS: [&str; 37] = [
     "writes answered",
     "reads answered",
     "outcomes unknown",
-    "requests given up",
-    "requests asked again",
+    "requests abandoned by their client",
+    "requests retried",
     "snapshots taken",
     "snapshots staggered",
     "snapshots received",
     "snapshots restored",
     "entries overwritten",
-    "writes behind others",
+    "writes pipelined",
     "entries reloaded for a peer",
     "entries reloaded to apply",
     "entries applied ahead of the disk",
     "crashes",
     "crashes in a step",
     "blackouts",
-    "initial states given",
+    "bootstraps with an initial state",
     "crashes during a bootstrap",
-    "restarts with other timing",
+    "restarts with other timeouts",
     "partitions",
     "pauses",
     "connections broken",
     "peers reported down",
-    "frames of nonsense",
+    "frames of random bytes",
     "sessions opened",
     "sessions expired",
     "commands in sessions answered",
-    "commands in sessions answered again",
+    "duplicates in sessions answered",
     "lease reads confirmed by a quorum",
-    "reads of one's own writes",
-    "stale reads at once",
-    "stale reads that asked",
-    "strangers' frames",
+    "reads of the client's own writes",
+    "stale reads served locally",
+    "stale reads that needed a read index",
+    "frames from unknown peers",
     "nodes of other clusters refused",
     "disks wiped",
     "wiped disks refused",
 ];
 
-/// Marks that need an engine with a leader. `commit index deferred` counts deferred commit-index messages.
+/// Marks that need an engine with a leader.
 const WITH_LEADERS: [&str; 6] = [
     "elections",
     "leaders deposed",
-    "reads out of a lease",
+    "reads served under a lease",
     "snapshots received from a follower",
     "commit index deferred",
     "heartbeats postponed",
@@ -68,13 +68,13 @@ const WITH_CHANGES: [&str; 10] = [
     "admin requests refused",
     "admin requests of unknown outcome",
     "wiped members added again",
-    "members back out of quarantine",
-    "removed members switched off",
+    "quarantined members readmitted",
+    "removed members shut down",
 ];
 
 /// Marks that need leadership transfer.
 const WITH_TRANSFERS: [&str; 5] = [
-    "leadership handed over",
+    "leadership transferred",
     "leaders moved by zone",
     "leaders moved by priority",
     "leaders moved by latency",
@@ -86,7 +86,7 @@ const ON_MEDIA: [&str; 9] = [
     "disk errors",
     "full disks",
     "reads failed",
-    "writes cut short",
+    "short writes",
     "disks full for a while",
     "disks damaged",
     "damaged disks refused",

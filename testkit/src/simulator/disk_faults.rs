@@ -2,8 +2,8 @@
 //! an empty disk. A run loses at most a minority of the disks, because nothing is guaranteed beyond
 //! that.
 //!
-//! A parameter `at` is a node's position in `members`. The *bootstrap* is the first start of a
-//! cluster, in which the initial members record each other's disks.
+//! The *bootstrap* is the first start of a cluster, in which the initial members record each
+//! other's disks.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use quorate_node::AdminRequest;
 use super::run::Checked;
 use super::{SimEvent, Simulation, position};
 use crate::Random;
-use crate::cluster::DiskFault;
+use crate::cluster::{DiskFault, MemberPosition};
 
 impl<E: Engine> Simulation<E> {
     /// Returns whether every initial member with an intact disk has recorded the disks of all other
@@ -31,7 +31,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Returns whether the member may lose its disk without the cluster losing its majority of
     /// intact disks.
-    fn may_lose(&self, at: usize) -> bool {
+    fn may_lose(&self, at: MemberPosition) -> bool {
         let faulty_count = self
             .members
             .iter()
@@ -45,7 +45,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Makes one of the next operations of a disk fail.
-    pub(super) fn disk_error(&mut self, at: usize, rng: &mut Random) {
+    pub(super) fn disk_error(&mut self, at: MemberPosition, rng: &mut Random) {
         let usual = if rng.one_in(2) {
             DiskFault::Error
         } else {
@@ -68,7 +68,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Shuts a node down cleanly, and corrupts its disk before the restart.
-    pub(super) fn damage(&mut self, at: usize, rng: &mut Random) {
+    pub(super) fn damage(&mut self, at: MemberPosition, rng: &mut Random) {
         if !self.may_lose(at) {
             return;
         }
@@ -97,7 +97,7 @@ impl<E: Engine> Simulation<E> {
     /// Crashes a node, and replaces its disk by an empty disk. Peers reject the node's messages,
     /// and the node starts no election, until it is removed and added again. If the engine supports
     /// membership changes, either an operator or the node itself requests that.
-    pub(super) fn wipe(&mut self, at: usize, rng: &mut Random) {
+    pub(super) fn wipe(&mut self, at: MemberPosition, rng: &mut Random) {
         if !self.may_lose(at) {
             return;
         }
@@ -155,7 +155,7 @@ impl<E: Engine> Simulation<E> {
 
 /// Returns whether the member is permanently down, or its disk was damaged or wiped.
 fn has_disk_fault<E: Engine>(member: &super::Member<E>) -> bool {
-    member.lost || member.disk.damaged.is_some() || member.wiped
+    member.is_down_permanently || member.disk.damaged.is_some() || member.wiped
 }
 
 /// The operator's next step for a node that has lost its disk.

@@ -114,10 +114,10 @@ pub struct NetworkFaults {
     /// both ends are notified.
     pub break_every_ms: u64,
     /// Mean interval between frames of random bytes, in milliseconds.
-    pub nonsense_every_ms: u64,
+    pub garbage_every_ms: u64,
     /// Mean interval between connections from unknown peers, in milliseconds: non-members, and
     /// nodes of other clusters.
-    pub stranger_every_ms: u64,
+    pub unknown_peer_every_ms: u64,
 }
 
 impl NetworkFaults {
@@ -224,7 +224,7 @@ impl Faults {
         faults.network.slow_one_in = sometimes(3, 20);
         faults.network.queue_frames_max = sometimes(10, 200);
         faults.network.break_every_ms = sometimes(200, 5_000);
-        faults.network.nonsense_every_ms = sometimes(200, 5_000);
+        faults.network.garbage_every_ms = sometimes(200, 5_000);
         faults.crash_in_step_one_in = sometimes(500, 5_000);
         faults.retime_one_in = sometimes(2, 10);
         faults.wall_jump_every_ms = sometimes(1_000, 10_000);
@@ -235,7 +235,7 @@ impl Faults {
         faults.read_level_one_in = sometimes(1, 4);
         faults.change_every_ms = sometimes(200, 5_000);
         faults.transfer_every_ms = sometimes(500, 10_000);
-        faults.network.stranger_every_ms = sometimes(200, 5_000);
+        faults.network.unknown_peer_every_ms = sometimes(200, 5_000);
         faults.relay_one_in = sometimes(1, 2);
         faults.disk_wipe_every_ms = sometimes(2_000, 30_000);
         faults.retire_one_in = sometimes(1, 2);
@@ -257,8 +257,8 @@ impl Faults {
                 slow_one_in: 0,
                 queue_frames_max: 0,
                 break_every_ms: 0,
-                nonsense_every_ms: 0,
-                stranger_every_ms: 0,
+                garbage_every_ms: 0,
+                unknown_peer_every_ms: 0,
             },
             write_min_us: 50,
             write_max_us: 500,
@@ -335,7 +335,7 @@ impl Faults {
             "slow-links" => network.slow_one_in = 0,
             "overflow" => network.queue_frames_max = 0,
             "breaks" => network.break_every_ms = 0,
-            "nonsense" => network.nonsense_every_ms = 0,
+            "nonsense" => network.garbage_every_ms = 0,
             "stalls" => self.stall_one_in = 0,
             "crashes" => self.crash_every_ms = 0,
             "blackouts" => self.blackout_one_in = 0,
@@ -353,7 +353,7 @@ impl Faults {
             "read-levels" => self.read_level_one_in = 0,
             "changes" => self.change_every_ms = 0,
             "transfers" => self.transfer_every_ms = 0,
-            "strangers" => network.stranger_every_ms = 0,
+            "strangers" => network.unknown_peer_every_ms = 0,
             "relays" => self.relay_one_in = 0,
             "retirements" => self.retire_one_in = 0,
             "rare-disk-errors" => self.rare_disk_error_one_in = 0,

@@ -5,13 +5,14 @@ use quorate_node::low_level::OutgoingFrame;
 
 use super::run::Checked;
 use super::{Simulation, mix, position};
+use crate::cluster::MemberPosition;
 use crate::kernel::bandwidth::Route;
 use crate::kernel::network::{DropCause, Outgoing, Packet};
 
 impl<E: Engine> Simulation<E> {
     /// Sends the frames of the member at position `at`. Reports a full queue to the replica, as a
     /// transport does.
-    pub(super) fn send(&mut self, at: usize, frames: impl Iterator<Item = OutgoingFrame>) {
+    pub(super) fn send(&mut self, at: MemberPosition, frames: impl Iterator<Item = OutgoingFrame>) {
         let now = self.queue.now();
         let from = self.members[at].id;
         let node_count = self.members.len();

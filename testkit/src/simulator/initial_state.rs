@@ -24,7 +24,7 @@ impl<E: Engine> Simulation<E> {
         for member in self.members.iter_mut().filter(|member| member.is_initial()) {
             member.initial_state = state.clone();
         }
-        self.count("initial states given");
+        self.count("bootstraps with an initial state");
         if self.faults.crash_every_ms > 0 && rng.one_in(2) {
             self.schedule_at(
                 Time(rng.below(BOOTSTRAP_NANOS)),

@@ -45,8 +45,8 @@ impl Journal {
             let text = format!("{leader}; its log ends at {}", status.last);
             Event::when(now, Kind::Role)
                 .on(node)
-                .standing(status)
-                .saying(text)
+                .with_status(status)
+                .with_text(text)
         });
     }
 
@@ -62,7 +62,7 @@ impl Journal {
             Event::when(now, Kind::Answer)
                 .on(node)
                 .numbered(op)
-                .saying(what())
+                .with_text(what())
         });
     }
 
@@ -72,7 +72,7 @@ impl Journal {
             Event::when(now, Kind::Snapshot)
                 .on(node)
                 .about(upto.0, upto.0)
-                .saying(what)
+                .with_text(what)
         });
     }
 
@@ -106,7 +106,7 @@ impl Journal {
                     Op::Watermark(_) => {}
                 }
             }
-            event.saying(parts.join("; "))
+            event.with_text(parts.join("; "))
         });
     }
 }

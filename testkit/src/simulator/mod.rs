@@ -197,9 +197,9 @@ enum SimEvent {
     SessionRequest {
         client: u64,
     },
-    /// A client sends the request with the number `ticket` again.
+    /// A client sends the request with the number `request_id` again.
     SessionRetry {
-        ticket: u64,
+        request_id: u64,
     },
     /// A poll of the workload's clients.
     Turn {
@@ -213,10 +213,10 @@ enum SimEvent {
     Readmit {
         node: NodeId,
     },
-    /// A node that the admin request `ticket` has removed is shut down permanently.
+    /// A node that the admin request `request_id` has removed is shut down permanently.
     Retire {
         node: NodeId,
-        ticket: u64,
+        request_id: u64,
     },
     /// A client sends a new request in place of a failed request.
     Retry {

@@ -1,7 +1,5 @@
 //! The nemesis: injects crashes, partitions, pauses, and faults of clocks, connections and disks. A
 //! new kind of fault needs a variant of [`Fault`], a rate in `Faults`, and a mark in `coverage`.
-//!
-//! A parameter `at` is a node's position in `members`.
 
 use std::time::Duration;
 
@@ -10,7 +8,7 @@ use quorate_consensus_api::{Engine, Frame, NodeId, StorageError, Time, Transport
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation, disk_faults, position};
-use crate::cluster::StartFailure;
+use crate::cluster::{MemberPosition, StartFailure};
 use crate::kernel::delay::Resolution;
 use crate::kernel::partition;
 use crate::kernel::schedule::draw_interval;
@@ -75,8 +73,8 @@ impl<E: Engine> Simulation<E> {
             Fault::EarlyCrash | Fault::Flap => 0,
             Fault::Pause => self.faults.pause_every_ms,
             Fault::Break => self.faults.network.break_every_ms,
-            Fault::Garbage => self.faults.network.nonsense_every_ms,
-            Fault::UnknownPeer => self.faults.network.stranger_every_ms,
+            Fault::Garbage => self.faults.network.garbage_every_ms,
+            Fault::UnknownPeer => self.faults.network.unknown_peer_every_ms,
             Fault::Jump => self.faults.wall_jump_every_ms,
             Fault::DiskError => self.faults.disk_error_every_ms,
             Fault::DiskDamage => self.faults.disk_damage_every_ms,
@@ -158,7 +156,7 @@ impl<E: Engine> Simulation<E> {
                 let bytes: Vec<u8> = (0..rng.below(40))
                     .map(|_| rng.next() as u8 | 0x80)
                     .collect();
-                self.count("frames of nonsense");
+                self.count("frames of random bytes");
                 let frame = Frame {
                     head: bytes.into(),
                     body: Bytes::new(),
@@ -196,7 +194,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Simulates a power loss: the node loses all data that is not durable, and restarts after
     /// `down`.
-    pub(super) fn crash(&mut self, at: usize, down: Duration) {
+    pub(super) fn crash(&mut self, at: MemberPosition, down: Duration) {
         if self.members[at].running.is_none() {
             return;
         }
@@ -207,7 +205,7 @@ impl<E: Engine> Simulation<E> {
     /// Fails the open requests of a node whose process has ended, and schedules its restart.
     pub(super) fn process_ended(
         &mut self,
-        at: usize,
+        at: MemberPosition,
         mark: &'static str,
         how: &str,
         down: Duration,
@@ -248,7 +246,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Ends the process of a node that has stopped on a disk error, and schedules its restart.
-    pub(super) fn stopped_by_disk(&mut self, at: usize, cause: &str) {
+    pub(super) fn stopped_by_disk(&mut self, at: MemberPosition, cause: &str) {
         self.members[at].end();
         let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
         self.process_ended(
@@ -262,7 +260,7 @@ impl<E: Engine> Simulation<E> {
     /// Simulates an unknown peer. A transport rejects a node of another cluster, and reports the
     /// rejection. A non-member that knows the secret can connect; here it sends an invalid frame.
     /// Valid frames from non-members come from the removed members of the run.
-    fn unknown_peer(&mut self, at: usize, rng: &mut crate::Random) -> Checked {
+    fn unknown_peer(&mut self, at: MemberPosition, rng: &mut crate::Random) -> Checked {
         let unknown_peer = NodeId(UNKNOWN_PEER_ID_MIN + rng.below(3));
         if rng.one_in(3) {
             self.count("nodes of other clusters refused");
@@ -275,7 +273,7 @@ impl<E: Engine> Simulation<E> {
                 },
             );
         }
-        self.count("strangers' frames");
+        self.count("frames from unknown peers");
         let bytes: Vec<u8> = (0..rng.below(60))
             .map(|_| rng.next() as u8 | 0x80)
             .collect();
@@ -321,7 +319,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Passes a transport event to a node, unless the node is paused or down.
-    pub(super) fn arrival(&mut self, at: usize, arrival: TransportEvent) -> Checked {
+    pub(super) fn arrival(&mut self, at: MemberPosition, arrival: TransportEvent) -> Checked {
         let member = &mut self.members[at];
         let local = member.local(self.queue.now());
         let wall = member.wall(self.queue.now());
@@ -337,7 +335,7 @@ impl<E: Engine> Simulation<E> {
 
     pub(super) fn restart(&mut self, node: NodeId) -> Checked {
         let at = position(node);
-        if self.members[at].running.is_some() || self.members[at].lost {
+        if self.members[at].running.is_some() || self.members[at].is_down_permanently {
             return Ok(());
         }
         if self.queue.now() > Time::ZERO
@@ -352,7 +350,7 @@ impl<E: Engine> Simulation<E> {
                 config.election_timeout_min,
                 config.election_timeout_max,
             ) = (heartbeat, min, min * 2);
-            self.count("restarts with other timing");
+            self.count("restarts with other timeouts");
         }
         let damaged = self.members[at].disk.damaged;
         match (
@@ -361,7 +359,7 @@ impl<E: Engine> Simulation<E> {
         ) {
             (Ok(()), _) => {}
             (Err(StartFailure::Refused(error)), Some(fault)) => {
-                self.members[at].lost = true;
+                self.members[at].is_down_permanently = true;
                 self.count(disk_faults::refused(fault));
                 self.journal.log(self.queue.now(), Kind::Fault, node, || {
                     format!("node {node} refuses to start: {error}")

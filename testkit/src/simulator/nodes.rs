@@ -1,7 +1,5 @@
 //! Handles the events of a node, and executes the outputs of its replica. This module takes the
 //! place of the node's driver.
-//!
-//! A parameter `at` is a node's position in `members`.
 
 use std::time::Duration;
 
@@ -15,7 +13,8 @@ use quorate_node::low_level::{
 use super::run::Checked;
 use super::{NodeEvent, SimEvent, Simulation, Violation, placement, position};
 use crate::cluster::{
-    IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, fingerprint, split_snapshot,
+    IN_SESSION, KEYS, MemberPosition, OpId, OperationResult as Outcome, Running, fingerprint,
+    split_snapshot,
 };
 use crate::kernel::coverage::hit;
 use crate::recording::{Event, Kind};
@@ -84,7 +83,7 @@ impl<E: Engine> Simulation<E> {
             NodeEvent::WriteChunk(write) => return self.write_chunk(at, write),
             NodeEvent::SnapshotKept { .. } if lacks_room => {
                 running.replica.snapshot_taken(local, Err(NO_ROOM.into()));
-                self.count("snapshots without room");
+                self.count("snapshots without disk space");
             }
             NodeEvent::SnapshotKept { mark, bytes } => {
                 if let Err(error) = member.disk.store_snapshot(mark.clone(), bytes) {
@@ -104,7 +103,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Stops a node whose disk has returned an error.
-    fn disk_failed(&mut self, at: usize, error: &StorageError) {
+    fn disk_failed(&mut self, at: MemberPosition, error: &StorageError) {
         let cause = error.to_string();
         if let Some(running) = &mut self.members[at].running {
             running.replica.stop(cause.clone());
@@ -112,7 +111,7 @@ impl<E: Engine> Simulation<E> {
         self.stopped_by_disk(at, &cause);
     }
 
-    fn read_chunk(&mut self, at: usize, &ChunkRead { to, index, offset }: &ChunkRead) {
+    fn read_chunk(&mut self, at: MemberPosition, &ChunkRead { to, index, offset }: &ChunkRead) {
         let is_refused = index.is_none() && self.refuse_export(at, to);
         let member = &mut self.members[at];
         let local = member.local(self.queue.now());
@@ -148,9 +147,13 @@ impl<E: Engine> Simulation<E> {
         );
     }
 
-    fn write_chunk(&mut self, at: usize, ChunkWrite { from, chunk, .. }: ChunkWrite) -> Checked {
+    fn write_chunk(
+        &mut self,
+        at: MemberPosition,
+        ChunkWrite { from, chunk, .. }: ChunkWrite,
+    ) -> Checked {
         if !self.members[at].has_room_for(chunk.total + self.members[at].limits.snapshot_bytes) {
-            self.count("snapshots refused by a receiver without room");
+            self.count("snapshots refused for lack of disk space");
             return Ok(());
         }
         let now = self.queue.now();
@@ -197,7 +200,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Executes the next item in the node's apply queue.
-    pub(super) fn apply(&mut self, at: usize) -> Checked {
+    pub(super) fn apply(&mut self, at: MemberPosition) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
@@ -212,8 +215,12 @@ impl<E: Engine> Simulation<E> {
                 let mut replies = Vec::new();
                 let applied = running.applier.apply(&entry, |reply| {
                     match (tickets.next().flatten(), reply) {
-                        (Some(ticket), Reply::Answer(answer)) => answers.push((ticket, answer)),
-                        (Some(ticket), Reply::Session(reply)) => replies.push((ticket, reply)),
+                        (Some(request_id), Reply::Answer(answer)) => {
+                            answers.push((request_id, answer))
+                        }
+                        (Some(request_id), Reply::Session(reply)) => {
+                            replies.push((request_id, reply))
+                        }
                         (None, _) => {}
                     }
                 });
@@ -246,8 +253,8 @@ impl<E: Engine> Simulation<E> {
                     self.count("writes answered");
                     self.answer_workload(op);
                 }
-                for (ticket, reply) in replies {
-                    self.replied(ticket, reply)?;
+                for (request_id, reply) in replies {
+                    self.replied(request_id, reply)?;
                 }
             }
             Some(ApplyWork::Restore(mark)) => {
@@ -301,7 +308,12 @@ impl<E: Engine> Simulation<E> {
     /// Handles a failure of the state machine. The failure is a violation, unless the cluster
     /// agreed on a later version while the node was not a member. In that case the node is upgraded
     /// and restarted.
-    fn machine_failed(&mut self, at: usize, property: &'static str, what: String) -> Checked {
+    fn machine_failed(
+        &mut self,
+        at: MemberPosition,
+        property: &'static str,
+        what: String,
+    ) -> Checked {
         let running = self.members[at].running.as_ref();
         if !matches!(
             running.and_then(|running| running.applier.erased().incompatibility()),
@@ -320,7 +332,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn read(&mut self, at: usize, ops: Vec<OpId>) {
+    fn read(&mut self, at: MemberPosition, ops: Vec<OpId>) {
         let now = self.queue.now();
         let Some(running) = &mut self.members[at].running else {
             return;
@@ -342,7 +354,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Advances a replica, runs the checkers, and executes the replica's outputs.
-    pub(super) fn advance_replica(&mut self, at: usize) -> Checked {
+    pub(super) fn advance_replica(&mut self, at: MemberPosition) -> Checked {
         self.report_limits(at);
         let now = self.queue.now();
         let member = &mut self.members[at];
@@ -395,7 +407,7 @@ impl<E: Engine> Simulation<E> {
         }
         if !member.disk.votes_again && member.votes_again() {
             member.disk.votes_again = true;
-            self.count("members back out of quarantine");
+            self.count("quarantined members readmitted");
         }
         self.observe_status(at, before, status);
         self.checkers
@@ -418,7 +430,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn observe_status(&mut self, at: usize, before: EngineStatus, after: EngineStatus) {
+    fn observe_status(&mut self, at: MemberPosition, before: EngineStatus, after: EngineStatus) {
         let node = self.members[at].id;
         self.journal
             .status_changed(self.queue.now(), node, before, after);
@@ -433,7 +445,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Crashes a node while it executes the outputs of a step. The order of outputs is unspecified,
     /// so any subset of them may have been executed.
-    fn crash_in_step(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
+    fn crash_in_step(&mut self, at: MemberPosition, mut out: Outputs<OpId, OpId>) -> Checked {
         self.count("crashes in a step");
         let rng = &mut self.rngs.step;
         out.frames
@@ -455,7 +467,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn execute_outputs(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
+    fn execute_outputs(&mut self, at: MemberPosition, mut out: Outputs<OpId, OpId>) -> Checked {
         let now = self.queue.now();
         // Clients with a session retry anyway.
         for (op, error) in out.failed.drain(..).filter(|(op, _)| op & IN_SESSION == 0) {
@@ -485,7 +497,7 @@ impl<E: Engine> Simulation<E> {
             match self.members[at].disk.begin(seq, batch) {
                 Ok(true) => {
                     if self.members[at].disk.in_flight() > 1 {
-                        self.count("writes behind others");
+                        self.count("writes pipelined");
                     }
                     self.schedule_for_node(at, wait, NodeEvent::Written);
                 }
@@ -500,7 +512,9 @@ impl<E: Engine> Simulation<E> {
         let soon = Duration::from_micros(300);
         for action in out.actions.drain(..) {
             match action {
-                Action::AnswerAdmin(ticket, result) => self.admin_request_ended(ticket, result)?,
+                Action::AnswerAdmin(request_id, result) => {
+                    self.admin_request_ended(request_id, result)?
+                }
                 Action::Load(load) => {
                     let wait = self.disk_latency();
                     self.schedule_for_node(at, wait, NodeEvent::Load(load));
@@ -525,7 +539,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn enqueue_work(&mut self, at: usize, apply: Vec<ApplyWork<OpId>>, reads: Vec<OpId>) {
+    fn enqueue_work(&mut self, at: MemberPosition, apply: Vec<ApplyWork<OpId>>, reads: Vec<OpId>) {
         for work in apply {
             if let Some(running) = &mut self.members[at].running {
                 running.apply.push_back(work);
@@ -543,7 +557,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Schedules a wake-up for the time at which the node's own clock reaches `deadline`, unless an
     /// earlier wake-up is scheduled.
-    fn schedule_wake(&mut self, at: usize, deadline: Time) {
+    fn schedule_wake(&mut self, at: MemberPosition, deadline: Time) {
         let member = &mut self.members[at];
         let wake = member.global(deadline);
         let Some(running) = &mut member.running else {
@@ -556,7 +570,12 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    pub(super) fn schedule_for_node(&mut self, at: usize, wait: Duration, what: NodeEvent) {
+    pub(super) fn schedule_for_node(
+        &mut self,
+        at: MemberPosition,
+        wait: Duration,
+        what: NodeEvent,
+    ) {
         let node = self.members[at].id;
         let incarnation = self.members[at].incarnation;
         self.queue.schedule_in(

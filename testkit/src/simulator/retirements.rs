@@ -10,7 +10,7 @@ use super::{SimEvent, Simulation, position};
 impl<E: Engine> Simulation<E> {
     /// Schedules the shutdown of some of the members that an acknowledged change has removed,
     /// immediately or a little later.
-    pub(super) fn schedule_retirements(&mut self, ticket: u64, leaving: Vec<NodeId>) {
+    pub(super) fn schedule_retirements(&mut self, request_id: u64, leaving: Vec<NodeId>) {
         for node in leaving {
             let rng = &mut self.rngs.retirement;
             let wait = if rng.one_in(2) {
@@ -20,19 +20,19 @@ impl<E: Engine> Simulation<E> {
             };
             if rng.one_in(self.faults.retire_one_in) {
                 self.queue
-                    .schedule_in(wait, SimEvent::Retire { node, ticket });
+                    .schedule_in(wait, SimEvent::Retire { node, request_id });
             }
         }
     }
 
     /// Shuts a removed node down permanently, and wipes its disk. Does nothing if the node may have
     /// been added again, or if the bootstrap still needs the node.
-    pub(super) fn retire(&mut self, node: NodeId, ticket: u64) {
+    pub(super) fn retire(&mut self, node: NodeId, request_id: u64) {
         let at = position(node);
         let is_needed =
-            self.admin_requests.may_add_again(node, ticket) || self.is_member_again(node);
+            self.admin_requests.may_add_again(node, request_id) || self.is_member_again(node);
         if self.is_recovering()
-            || self.members[at].lost
+            || self.members[at].is_down_permanently
             || is_needed
             || !self.is_bootstrapped()
             || !self.schedule.admit()
@@ -40,11 +40,15 @@ impl<E: Engine> Simulation<E> {
             return;
         }
         let member = &mut self.members[at];
-        (member.lost, member.running, member.paused_until) = (true, None, Time::ZERO);
+        (
+            member.is_down_permanently,
+            member.running,
+            member.paused_until,
+        ) = (true, None, Time::ZERO);
         member.disk.wipe(&mut self.rngs.retirement);
         self.checkers.wiped(&self.members[at], at);
-        let how = "was removed, and is switched off for good";
-        self.process_ended(at, "removed members switched off", how, Duration::ZERO);
+        let how = "was removed, and is shut down permanently";
+        self.process_ended(at, "removed members shut down", how, Duration::ZERO);
     }
 
     /// Returns whether the membership of the newest leader or peer contains `node`.

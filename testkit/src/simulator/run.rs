@@ -46,7 +46,7 @@ pub struct Run {
     lines_max: usize,
     /// The last lines of the run's log. Filled by [`go`](Self::go) if [`logging`](Self::logging)
     /// was called.
-    pub told: Vec<String>,
+    pub journal: Vec<String>,
     /// The recording of the run. Filled by [`go`](Self::go) if [`recording`](Self::recording) was
     /// called.
     pub recorded: Option<Recording>,
@@ -65,7 +65,7 @@ impl Run {
             workload,
             is_degraded: false,
             lines_max: 0,
-            told: Vec::new(),
+            journal: Vec::new(),
             recorded: None,
         }
     }
@@ -106,7 +106,7 @@ impl Run {
         self
     }
 
-    /// Keeps the last lines of the run's log in [`told`](Self::told).
+    /// Keeps the last lines of the run's log in [`journal`](Self::journal).
     #[must_use]
     pub const fn logging(mut self) -> Self {
         self.lines_max = JOURNAL_LINES_MAX;
@@ -181,7 +181,7 @@ impl Run {
         {
             *report.counts.entry(what).or_default() += count;
         }
-        self.told = simulation.journal.last_lines(usize::MAX).cloned().collect();
+        self.journal = simulation.journal.last_lines(usize::MAX).cloned().collect();
         self.recorded = simulation.journal.take_recording();
         ended
             .map(|()| report.clone())
@@ -269,11 +269,11 @@ impl<E: Engine> Simulation<E> {
             },
             SimEvent::ClientRequest { client } => self.send_request(client)?,
             SimEvent::SessionRequest { client } => self.next_session_request(client)?,
-            SimEvent::SessionRetry { ticket } => self.send_session_request(ticket)?,
+            SimEvent::SessionRetry { request_id } => self.send_session_request(request_id)?,
             SimEvent::Turn { is_closing } => self.turn(is_closing)?,
             SimEvent::AdminRequest { transfer } => self.administer(transfer)?,
             SimEvent::Readmit { node } => self.readmit(node)?,
-            SimEvent::Retire { node, ticket } => self.retire(node, ticket),
+            SimEvent::Retire { node, request_id } => self.retire(node, request_id),
             SimEvent::Retry { write } => self.request(write, 1)?,
             SimEvent::GiveUp { op } => self.give_up(op),
             SimEvent::Restart { node } => self.restart(node)?,
@@ -360,7 +360,7 @@ impl<E: Engine> Simulation<E> {
         // A member that lost its disk does not count until the membership records its new disk.
         let is_excluded = |member: &super::Member<E>| {
             let known = membership.store(member.id);
-            member.lost || member.wiped && known.is_some() && known != member.store()
+            member.is_down_permanently || member.wiped && known.is_some() && known != member.store()
         };
         let takes_part =
             |member: &&super::Member<E>| !is_excluded(member) && membership.contains(member.id);

@@ -20,15 +20,15 @@ impl<E: Engine> Simulation<E> {
             SimEvent::SessionRequest { client },
         );
         match self.sessions.begin(client) {
-            Some(ticket) => self.send_session_request(ticket),
+            Some(request_id) => self.send_session_request(request_id),
             None => Ok(()),
         }
     }
 
     /// Sends or resends a request in a session, and schedules the next attempt.
-    pub(super) fn send_session_request(&mut self, ticket: u64) -> Checked {
+    pub(super) fn send_session_request(&mut self, request_id: u64) -> Checked {
         let now = self.queue.now();
-        let Some(request) = self.sessions.requests.get(&ticket).cloned() else {
+        let Some(request) = self.sessions.requests.get(&request_id).cloned() else {
             return Ok(());
         };
         if request.ended || (request.answer.is_some() && !self.rngs.session.one_in(3)) {
@@ -37,7 +37,7 @@ impl<E: Engine> Simulation<E> {
         let wait = self.rngs.session.between(1_000, 3_000_000);
         self.schedule_at(
             now + Duration::from_micros(wait),
-            SimEvent::SessionRetry { ticket },
+            SimEvent::SessionRetry { request_id },
         );
         let at = self.next_node();
         let idle_max_ms = self.rngs.session.between(500, 60_000);
@@ -48,7 +48,7 @@ impl<E: Engine> Simulation<E> {
                 SessionOp::Open { idle_max_ms }
             }
             Some(session) => {
-                let encoded = (ticket, Vec::<u8>::new()).encode(&mut command);
+                let encoded = (request_id, Vec::<u8>::new()).encode(&mut command);
                 encoded.map_err(|error| Violation {
                     property: "commands encode",
                     what: error.0,
@@ -70,7 +70,7 @@ impl<E: Engine> Simulation<E> {
         {
             running
                 .replica
-                .propose_in_session(local, op, command.freeze(), ticket);
+                .propose_in_session(local, op, command.freeze(), request_id);
             self.count("requests in sessions");
             return self.advance_replica(at);
         }
@@ -98,8 +98,12 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Records and checks the reply to a request in a session.
-    pub(super) fn replied(&mut self, ticket: OpId, reply: Result<SessionAnswer, Error>) -> Checked {
-        let Some(request) = self.sessions.requests.get_mut(&ticket) else {
+    pub(super) fn replied(
+        &mut self,
+        request_id: OpId,
+        reply: Result<SessionAnswer, Error>,
+    ) -> Checked {
+        let Some(request) = self.sessions.requests.get_mut(&request_id) else {
             return Ok(());
         };
         let client = request.client;
@@ -113,8 +117,8 @@ impl<E: Engine> Simulation<E> {
                 let before = request.answer.replace(answer.clone());
                 self.count("commands in sessions answered");
                 if let Some(before) = before {
-                    self.count("commands in sessions answered again");
-                    self.checkers.repeated(ticket, &before, &answer)?;
+                    self.count("duplicates in sessions answered");
+                    self.checkers.repeated(request_id, &before, &answer)?;
                 }
             }
             Err(Error::SessionExpired { session }) => {
@@ -122,7 +126,9 @@ impl<E: Engine> Simulation<E> {
                 self.count("sessions expired");
             }
             // Any other reply is valid only if the client no longer waits for it.
-            other => self.checkers.unexpected_reply(ticket, request, &other)?,
+            other => self
+                .checkers
+                .unexpected_reply(request_id, request, &other)?,
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use quorate_node::ReadLevel;
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation, position};
-use crate::cluster::{History, OpId, OperationKind as Kind, split_snapshot};
+use crate::cluster::{History, MemberPosition, OpId, OperationKind as Kind, split_snapshot};
 
 /// A state machine on each simulated node, with its clients and checkers. See
 /// [`Run::serving`](super::Run::serving).
@@ -199,7 +199,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Notifies the workload that a node has started, and restores the snapshot on the node's disk.
-    pub(super) fn start_workload(&mut self, at: usize) {
+    pub(super) fn start_workload(&mut self, at: MemberPosition) {
         let Some(workload) = &mut self.workload else {
             return;
         };
@@ -210,7 +210,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Passes the commands of an applied entry to the workload.
-    pub(super) fn apply_workload(&mut self, at: usize, entry: &Entry) {
+    pub(super) fn apply_workload(&mut self, at: MemberPosition, entry: &Entry) {
         let member = &self.members[at];
         let (Some(workload), Some(running)) = (&mut self.workload, &member.running) else {
             return;
@@ -246,7 +246,10 @@ impl<E: Engine> Simulation<E> {
 
     /// Takes a node's snapshot. With a workload, the layout is: the node's part, the workload's
     /// part, the length of the node's part.
-    pub(super) fn snapshot(&mut self, at: usize) -> Result<(SnapshotMark, Bytes), Violation> {
+    pub(super) fn snapshot(
+        &mut self,
+        at: MemberPosition,
+    ) -> Result<(SnapshotMark, Bytes), Violation> {
         let running = self.members[at]
             .running
             .as_ref()
@@ -271,7 +274,7 @@ impl<E: Engine> Simulation<E> {
         ))
     }
 
-    pub(super) fn restore_workload(&mut self, at: usize, snapshot: &[u8]) {
+    pub(super) fn restore_workload(&mut self, at: MemberPosition, snapshot: &[u8]) {
         if let Some(workload) = &mut self.workload {
             workload.restore(self.members[at].id, split_snapshot(snapshot, true).1);
         }

@@ -89,7 +89,7 @@ impl<E: Engine> Workbench<E> {
 
     /// Returns the number of invariants evaluated.
     pub const fn checks(&self) -> u64 {
-        self.cluster.laws
+        self.cluster.invariants_checked
     }
 
     /// Returns the running leader with the highest round.

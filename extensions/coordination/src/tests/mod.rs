@@ -56,7 +56,7 @@ const EVENTS: &[&str] = &[
 /// Additional coverage events for engines with a leader and membership changes.
 const EVENTS_WITH_LEADERS: &[&str] = &[
     "leaders deposed",
-    "leadership handed over",
+    "leadership transferred",
     "learners added",
     "voters promoted",
     "members removed",
@@ -132,7 +132,7 @@ fn options<E: Engine>() -> E::Options {
 fn simulate<E: Engine>(seed: u64) -> Report {
     let mut run = run_of(seed).serving(Service::new(seed, None)).logging();
     run.go_with::<E>(|_| options::<E>()).unwrap_or_else(|failed| {
-        let trace = run.told.join("\n");
+        let trace = run.journal.join("\n");
         let engine = E::NAME;
         let again = seed..seed + 1;
         panic!(

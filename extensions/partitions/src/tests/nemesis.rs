@@ -279,7 +279,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     fn inject(&mut self, kind: FaultKind) -> Option<()> {
         let host = *self.random.pick(&healthy(self.sim))?;
         match kind {
-            FaultKind::Machine(Fault::Storm) => self.network_faults_while_quiescent(),
+            FaultKind::Machine(Fault::NetworkBurst) => self.network_faults_while_quiescent(),
             FaultKind::Machine(fault) => {
                 self.sim.inject_at(host, fault);
                 self.occurred.insert(kind);
@@ -482,8 +482,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             || self.run_until(LONG, |nemesis| is_quiescent(nemesis));
         self.fault_state.state().are_clients_paused = false;
         self.occurred
-            .extend(counts.then_some(FaultKind::Machine(Fault::Storm)));
-        self.sim.inject(Fault::Storm);
+            .extend(counts.then_some(FaultKind::Machine(Fault::NetworkBurst)));
+        self.sim.inject(Fault::NetworkBurst);
     }
 
     /// Splits the target's range while one follower receives no frames.
@@ -621,7 +621,7 @@ impl<A: HostProgram> Scenario for Nemesis<'_, A> {
 fn healthy<A: HostProgram>(sim: &Simulation<A>) -> Vec<NodeId> {
     sim.nodes()
         .into_iter()
-        .filter(|host| sim.health(*host) == Health::Well)
+        .filter(|host| sim.health(*host) == Health::Healthy)
         .collect()
 }
 

@@ -138,7 +138,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
         let history = Arc::<Mutex<History>>::default();
         let fault_state = FaultState::default();
         let mut setup = Setup::new(seed, hosts);
-        setup.tells = std::env::var_os("QUORATE_TELL").is_some();
+        setup.prints_journal = std::env::var_os("QUORATE_TELL").is_some();
         let sim = Simulation::new(setup, Files::new, {
             let history = history.clone();
             let fault_state = fault_state.clone();

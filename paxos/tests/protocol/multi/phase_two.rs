@@ -215,7 +215,11 @@ fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
     cluster.run(timing().heartbeat * 3);
     assert_eq!(cluster.role(1), Role::Follower);
     for id in 1..=3 {
-        assert_eq!(cluster.member(id).given_up, ballot(2, 2), "node {id}");
+        assert_eq!(
+            cluster.member(id).forgotten_below,
+            ballot(2, 2),
+            "node {id}"
+        );
     }
 }
 
@@ -228,9 +232,9 @@ fn earlier_proposals_stay_pending_until_barrier_is_chosen() {
     cluster.turn();
     cluster.deliver_only(is_accept);
     assert_eq!((cluster.shape(2).as_str(), cluster.commit(2)), ("n", 0));
-    assert_eq!(cluster.member(2).given_up, Generation::ZERO);
+    assert_eq!(cluster.member(2).forgotten_below, Generation::ZERO);
     cluster.settle();
-    assert_eq!(cluster.member(2).given_up, ballot(1, 1));
+    assert_eq!(cluster.member(2).forgotten_below, ballot(1, 1));
 }
 
 #[test]

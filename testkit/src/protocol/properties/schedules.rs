@@ -267,10 +267,10 @@ impl<E: Engine> Schedule<E> {
     fn pending_proposal(&self) -> Option<ProposalId> {
         let members = || self.cluster.members.values();
         let settled = members()
-            .flat_map(|member| &member.settled)
+            .flat_map(|member| &member.aborted_below)
             .map(|(generation, _)| *generation);
         let newest = settled
-            .chain(members().map(|member| member.given_up))
+            .chain(members().map(|member| member.forgotten_below))
             .max()
             .unwrap_or_default();
         let commands = self
@@ -315,7 +315,7 @@ impl<E: Engine> Schedule<E> {
             .cluster
             .members
             .values()
-            .flat_map(|member| &member.settled)
+            .flat_map(|member| &member.aborted_below)
         {
             let mut later = committed.range(commit.next()..);
             let keeps = later.all(|(_, entry)| entry.generation >= *generation);
@@ -353,7 +353,7 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -
         schedule.heal();
         schedule.check_outcomes();
         let Schedule { cluster, stats, .. } = schedule;
-        total.invariants += cluster.laws;
+        total.invariants += cluster.invariants_checked;
         total.crashes += stats.crashes;
         total.cuts += stats.cuts;
         let rounds = cluster

@@ -1,7 +1,5 @@
 //! [`Conditions`]: checks that a lasting condition is a health problem of the member that has its
 //! cause, and of no other member. Also checks that the retries of a refused export back off.
-//!
-//! A parameter `at` is a node's position in `members`.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +10,7 @@ use quorate_node::low_level::ApplyWork;
 
 use super::Episode;
 use crate::checkers::require;
-use crate::cluster::{Member, Running};
+use crate::cluster::{Member, MemberPosition, Running};
 use crate::simulator::Simulation;
 use crate::simulator::run::Checked;
 
@@ -38,11 +36,11 @@ struct Start {
 }
 
 impl Conditions {
-    pub(super) fn restoring_since(&self, at: usize) -> Option<Time> {
+    pub(super) fn restoring_since(&self, at: MemberPosition) -> Option<Time> {
         self.catch_ups.get(&at).map(|start| start.time)
     }
 
-    fn observe<E: Engine>(&mut self, now: Time, at: usize, member: &Member<E>) {
+    fn observe<E: Engine>(&mut self, now: Time, at: MemberPosition, member: &Member<E>) {
         let Some(running) = &member.running else {
             return;
         };
@@ -119,7 +117,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn expectations(&self, episode: &Episode, at: usize) -> [Expectation; 5] {
+    fn expectations(&self, episode: &Episode, at: MemberPosition) -> [Expectation; 5] {
         let now = self.queue.now();
         let member = &self.members[at];
         let config = &member.config;

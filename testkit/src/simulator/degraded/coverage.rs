@@ -12,12 +12,12 @@ const ALWAYS: [&str; 15] = [
     "slow restores",
     "slow chunks",
     "slow writes",
-    "snapshots without room",
-    "snapshots refused by a receiver without room",
-    "exports without room",
+    "snapshots without disk space",
+    "snapshots refused for lack of disk space",
+    "exports without disk space",
     "frames on the path for large frames",
-    "requests in time",
-    "large commands in time on thin links",
+    "requests answered by their deadline",
+    "large commands on slow links answered by their deadline",
     "requests to a restoring member",
     "internal commands ahead of a backlog",
     "full disks reported",
@@ -34,7 +34,7 @@ const WITH_LEADERS: [&str; 4] = [
 ];
 
 /// Marks that need leadership transfer.
-const WITH_TRANSFERS: [&str; 2] = ["degraded leaders replaced", "unfit successors passed over"];
+const WITH_TRANSFERS: [&str; 2] = ["degraded leaders replaced", "impaired successors skipped"];
 
 /// Returns the coverage marks that a campaign of [degraded runs](crate::simulator::Run::degraded)
 /// must hit and that `counts` lacks. [A seed of each case](super::DEGRADED_CASES) usually suffices.

@@ -1,8 +1,7 @@
 //! [`Leadership`]: checks when leadership moves in a degraded run, and to which member.
 //!
 //! A member is *unfit* while its state machine has a backlog, or its disk is full. The checker
-//! reads that from the simulated machine, and not from the replica. A parameter `at` is a node's
-//! position in `members`.
+//! reads that from the simulated machine, and not from the replica.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +118,7 @@ impl<E: Engine> Simulation<E> {
         if !is_requested {
             self.count("degraded leaders replaced");
         } else if unfit_since.values().any(is_known) {
-            self.count("unfit successors passed over");
+            self.count("impaired successors skipped");
         }
         Ok(())
     }

@@ -1,8 +1,7 @@
 //! Sets the [`Limits`] of the victims, and enforces them where a driver meets them: in the state
 //! machine, on the disk and in the transport.
 //!
-//! A parameter `at` is a node's position in `members`. All sizes are scaled down, except for the
-//! size at which a frame is large.
+//! All sizes are scaled down, except for the size at which a frame is large.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use quorate_node::low_level::{ApplyWork, OutgoingFrame};
 
 use super::cases::{Degradation, Scope};
 use super::{Episode, LENGTH};
-use crate::cluster::Limits;
+use crate::cluster::{Limits, MemberPosition};
 use crate::kernel::bandwidth::Bandwidth;
 use crate::kernel::disk::DiskSize;
 use crate::simulator::run::Checked;
@@ -76,7 +75,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn limit_links(&mut self, at: usize, bandwidth: Bandwidth) {
+    fn limit_links(&mut self, at: MemberPosition, bandwidth: Bandwidth) {
         for other in &self.members {
             self.network
                 .set_bandwidth(self.members[at].id, other.id, bandwidth);
@@ -99,7 +98,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Reports the free space and the frame limit to a replica.
-    pub(in crate::simulator) fn report_limits(&mut self, at: usize) {
+    pub(in crate::simulator) fn report_limits(&mut self, at: MemberPosition) {
         let member = &mut self.members[at];
         let space = member.disk_space();
         if let Some(running) = &mut member.running {
@@ -110,7 +109,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Executes the next item in the node's apply queue, unless that item needs more time.
-    pub(in crate::simulator) fn apply_when_due(&mut self, at: usize) -> Checked {
+    pub(in crate::simulator) fn apply_when_due(&mut self, at: MemberPosition) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let limits = &mut member.limits;
@@ -144,7 +143,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Returns whether the export for a transfer to `to` does not fit, and records that.
-    pub(in crate::simulator) fn refuse_export(&mut self, at: usize, to: NodeId) -> bool {
+    pub(in crate::simulator) fn refuse_export(&mut self, at: MemberPosition, to: NodeId) -> bool {
         let now = self.queue.now();
         let member = &mut self.members[at];
         if member.has_room_for(member.limits.export_bytes) {
@@ -154,14 +153,14 @@ impl<E: Engine> Simulation<E> {
         self.journal.line(now, || {
             format!("node {} has no room for an export for node {to}", member.id)
         });
-        self.count("exports without room");
+        self.count("exports without disk space");
         true
     }
 
     /// Returns whether `frame` exceeds the limit of the transport, and reports that to the replica.
     pub(in crate::simulator) fn refuse_as_too_large(
         &mut self,
-        at: usize,
+        at: MemberPosition,
         frame: &OutgoingFrame,
     ) -> bool {
         let now = self.queue.now();

@@ -1,7 +1,7 @@
 //! Degraded runs, in which members are slow or short of resources, and have not failed.
 //!
 //! A run has one [`Episode`], which degrades some members, the *victims*, until the fault phase
-//! ends. Its checkers run meanwhile. A parameter `at` is a node's position in `members`.
+//! ends. Its checkers run meanwhile.
 //!
 //! | module | responsibility |
 //! |---|---|
@@ -33,6 +33,7 @@ use super::run::Checked;
 use super::{SimEvent, Simulation};
 use crate::Random;
 use crate::checkers::liveness::Bound;
+use crate::cluster::MemberPosition;
 use crate::kernel::network::{FrameOrder, LinkModel};
 use crate::recording::Kind;
 
@@ -176,7 +177,7 @@ impl Episode {
     }
 
     /// Returns whether requests to this member must succeed in time, in a cluster of `count`.
-    fn must_serve(&self, at: usize, count: usize) -> bool {
+    fn must_serve(&self, at: MemberPosition, count: usize) -> bool {
         let is_healthy = self.has_healthy_majority(count) && !self.victims.contains(&at);
         let is_absent = self.absent == Some(at);
         match self.case.kind {

@@ -5,8 +5,6 @@
 //! * A member that has been receiving or restoring a snapshot for a while refuses a request at
 //!   once, so that the client can ask another member.
 //! * An internal command does not wait behind the queued commands of clients.
-//!
-//! A parameter `at` is a node's position in `members`.
 
 use std::time::Duration;
 
@@ -16,7 +14,9 @@ use super::cases::{Case, Degradation};
 use super::{Episode, Stage};
 use crate::Random;
 use crate::checkers::{liveness, require};
-use crate::cluster::{IN_SESSION, OpId, OperationKind, OperationResult as Outcome, Violation};
+use crate::cluster::{
+    IN_SESSION, MemberPosition, OpId, OperationKind, OperationResult as Outcome, Violation,
+};
 use crate::kernel::bandwidth::Bandwidth;
 use crate::simulator::Simulation;
 use crate::simulator::clients::command;
@@ -43,7 +43,7 @@ pub(super) struct Requests {
 
 #[derive(Clone, Copy, Debug)]
 struct Request {
-    at: usize,
+    at: MemberPosition,
     kind: RequestKind,
     /// The time of the first attempt.
     sent_at: Time,
@@ -114,7 +114,7 @@ impl<E: Engine> Simulation<E> {
     fn attempt(
         &mut self,
         episode: &mut Episode,
-        at: usize,
+        at: MemberPosition,
         kind: RequestKind,
         sent_at: Time,
     ) -> Checked {
@@ -184,10 +184,10 @@ impl<E: Engine> Simulation<E> {
             Outcome::Wrote(_)
                 if must_succeed && is_large && !episode.requests.transfer.is_zero() =>
             {
-                self.count("large commands in time on thin links");
+                self.count("large commands on slow links answered by their deadline");
             }
             Outcome::Wrote(_) | Outcome::Read { .. } if must_succeed => {
-                self.count("requests in time");
+                self.count("requests answered by their deadline");
             }
             _ => {}
         }
