@@ -185,7 +185,8 @@ fn zones(calls: &[Call]) -> Result<BTreeMap<Option<u64>, Zone>, NotLinearizable>
     }
     // The initial value `None` is written at time 0, before all calls.
     if let Some(zone) = zones.get_mut(&None) {
-        (zone.earliest_response, zone.written) = (0, Some(0));
+        zone.earliest_response = 0;
+        zone.written = Some(0);
     }
     let unwritten = |zone: &&Zone| {
         zone.written

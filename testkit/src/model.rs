@@ -51,7 +51,8 @@ impl Model {
             Op::Compact { upto, .. } if *upto <= self.compacted => {}
             Op::Compact { upto, generation } => {
                 self.entries = self.entries.split_off(&upto.next());
-                (self.compacted, self.compacted_generation) = (*upto, *generation);
+                self.compacted = *upto;
+                self.compacted_generation = *generation;
             }
             Op::SnapshotMark(mark) => self.snapshot = Some(mark.clone()),
             Op::Watermark(index) => self.watermark = self.watermark.max(*index),

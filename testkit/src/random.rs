@@ -40,6 +40,12 @@ impl Random {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
+    /// Returns a number below `end` that is halved between 0 and `halvings_max` times, so that each
+    /// of these orders of magnitude is about equally likely.
+    pub(crate) fn of_any_magnitude(&mut self, end: u64, halvings_max: u64) -> u64 {
+        self.below(end) >> self.below(halvings_max + 1)
+    }
+
     /// Returns true with probability 1/`odds`. Returns false without a draw if `odds` is 0.
     pub fn one_in(&mut self, odds: u64) -> bool {
         odds != 0 && self.below(odds) == 0

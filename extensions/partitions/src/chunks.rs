@@ -32,6 +32,7 @@ pub(crate) fn divide(bytes: &Bytes, chunk_bytes: usize) -> Vec<Bytes> {
         .collect()
 }
 
+/// A writer that collects its bytes in chunks of `chunk_bytes`.
 struct ChunkWriter {
     chunk_bytes: usize,
     full: Vec<Bytes>,

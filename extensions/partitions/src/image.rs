@@ -73,6 +73,7 @@ pub(crate) struct Spool {
     chunks: Chunks,
 }
 
+/// The storage of the chunks of a [`Spool`].
 enum Chunks {
     Memory(Vec<Bytes>),
     /// The file, and the offset and the length of each chunk.

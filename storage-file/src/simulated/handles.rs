@@ -10,6 +10,7 @@ use super::names::NameChange;
 use super::{Operation, SimulatedDisk, State};
 use crate::disk::{File, Folder, Lock, Volume};
 
+/// An open directory of a simulated disk.
 pub(super) struct SimulatedFolder {
     pub(super) path: PathBuf,
     /// The disk's number of crashes and kills when this handle was opened.
@@ -155,6 +156,7 @@ impl Folder for SimulatedFolder {
     }
 }
 
+/// The lock of a directory on a simulated disk.
 struct SimulatedLock {
     path: PathBuf,
     restarts: u64,
@@ -172,6 +174,7 @@ impl Drop for SimulatedLock {
     }
 }
 
+/// An open file of a simulated disk.
 struct SimulatedFile {
     /// Position of the file in the disk's file table.
     file: usize,

@@ -439,6 +439,7 @@ impl<T: Send + Sync + 'static> Drop for DropOnIoThread<T> {
     }
 }
 
+/// The writer of a new snapshot file.
 struct FileSnapshotWriter {
     unfinished: DropOnIoThread<Mutex<UnfinishedSnapshot>>,
     len: u64,
@@ -572,6 +573,7 @@ impl GuardedFile {
     }
 }
 
+/// The reader of a snapshot file.
 struct FileSnapshotReader {
     file: DropOnIoThread<GuardedFile>,
 }

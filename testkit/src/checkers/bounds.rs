@@ -12,6 +12,7 @@ const IN_MEMORY_ONLY_BYTES_MAX: usize = 128 << 10;
 /// Maximum number of warnings that a replica keeps for the operator.
 const WARNINGS_MAX: usize = 64;
 
+/// Checks a member's entry cache, apply queue and warnings after a step of its replica.
 pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     let Some(running) = &member.running else {
         return Ok(());

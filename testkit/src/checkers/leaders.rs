@@ -32,7 +32,8 @@ impl Leaders {
         let mut first = generation;
         let mut last = generation;
         if by_round {
-            (first.node, last.node) = (NodeId(0), NodeId(u64::MAX));
+            first.node = NodeId(0);
+            last.node = NodeId(u64::MAX);
         }
         match self
             .by_generation

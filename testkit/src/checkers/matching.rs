@@ -88,7 +88,8 @@ mod tests {
                 LogTime::ZERO,
                 body,
             );
-            (entry.index, entry.generation) = (Index(*index), Generation::new(*round, NodeId(1)));
+            entry.index = Index(*index);
+            entry.generation = Generation::new(*round, NodeId(1));
             let mut batch = Batch::new();
             batch.push(Op::Put(entry));
             image.write(batch);

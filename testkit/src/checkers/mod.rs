@@ -33,14 +33,11 @@ use quorate_consensus_api::{
 use quorate_node::SessionAnswer;
 
 use crate::cluster::{
-    AdminRequestRecord, AdminRequests, History, Member, MemberPosition, SessionRequest,
-    SessionRequests, Violation, fingerprint,
+    AdminRequestRecord, AdminRequests, Fingerprint, History, Member, MemberPosition,
+    SessionRequest, SessionRequests, Violation, fingerprint,
 };
 
-/// The checksum and the proposal sequence of an entry. Both are equal on every node once the entry
-/// is committed.
-pub(crate) type Fingerprint = (u32, u64);
-
+/// The result of a check.
 type Checked = Result<(), Violation>;
 
 /// The names of all checkers. `monotony` checks monotonicity, `outsiders` checks wiped members, and

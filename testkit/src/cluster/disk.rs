@@ -100,7 +100,9 @@ impl Disk {
                 "the snapshot at {expected:?} was finished; found: {found:?}"
             )));
         }
-        (self.writes.durable, self.snapshot, self.damaged) = (found, opened.snapshot, None);
+        self.writes.durable = found;
+        self.snapshot = opened.snapshot;
+        self.damaged = None;
         Ok(Recovered {
             is_substitute: self.is_substitute,
             ..opened.recovered

@@ -16,6 +16,7 @@ use super::limits::Limits;
 use super::machine::Ledger;
 use super::split_snapshot;
 use crate::Random;
+use crate::kernel::image::Fingerprint;
 
 /// A node's position in the simulation's list of members, from 0.
 pub(crate) type MemberPosition = usize;
@@ -126,13 +127,13 @@ impl<E: Engine> Member<E> {
     }
 
     /// Returns whether the entry is durable on this node's disk, in the log or in a snapshot.
-    pub(crate) fn holds(&self, index: Index, fingerprint: (u32, u64)) -> bool {
+    pub(crate) fn holds(&self, index: Index, fingerprint: Fingerprint) -> bool {
         self.disk.image().covers(index, fingerprint)
     }
 
     /// Returns whether the entry is durable on this node's disk, or was durable on the disk that it
     /// lost.
-    pub(crate) fn has_held(&self, index: Index, fingerprint: (u32, u64)) -> bool {
+    pub(crate) fn has_held(&self, index: Index, fingerprint: Fingerprint) -> bool {
         self.disk
             .images()
             .any(|image| image.covers(index, fingerprint))

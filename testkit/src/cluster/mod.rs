@@ -27,7 +27,7 @@ pub use sessions::{Request as SessionRequest, SessionRequests};
 
 pub use crate::kernel::disk::DiskFault;
 pub use crate::kernel::image::Image;
-pub(crate) use crate::kernel::image::fingerprint;
+pub(crate) use crate::kernel::image::{Fingerprint, fingerprint};
 
 /// A violation of a property.
 #[derive(Clone, PartialEq, Eq, Debug)]

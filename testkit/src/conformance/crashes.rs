@@ -12,11 +12,16 @@ use super::{Broken, panic_on_violation, require};
 
 const SUITE: &str = "The suite of crashes";
 
+/// The seed of the random batches.
+const SEED: u64 = 3;
+/// Number of batches that the suite writes.
+const BATCH_COUNT: usize = 24;
 /// An upper bound on the disk operations that the suite's batches need.
 const OPERATIONS_MAX: u64 = 20_000;
 
-/// Cuts the power at every disk operation in turn, and checks the guarantees Atomic, Durable and
-/// Poisoned.
+/// Cuts the power at every disk operation in turn, and checks three guarantees of [`LogStorage`]:
+/// a batch survives whole or not at all (Atomic), a batch that was reported durable survives
+/// (Durable), and every call after a failed write fails (Poisoned).
 ///
 /// `fresh` creates an empty disk, and returns a function that opens the log on that disk. The suite
 /// calls the function twice:
@@ -64,7 +69,7 @@ where
     O: FnMut(Option<u64>) -> Result<S, StorageError>,
     S: LogStorage,
 {
-    let batches = batches(3, 24);
+    let batches = batches(SEED, BATCH_COUNT);
     for fails_at in 1..=OPERATIONS_MAX {
         let mut open = fresh();
         let (durable, finished) = match open(Some(fails_at)) {

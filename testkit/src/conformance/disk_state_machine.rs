@@ -180,7 +180,8 @@ fn failed_transactions<D: DiskStateMachine>(
             last.time,
             vec![9, 0, 0, 0].into(),
         );
-        (damaged.index, damaged.generation) = (last.index.next(), last.generation);
+        damaged.index = last.index.next();
+        damaged.generation = last.generation;
         let mut replica = script.replica(subject, first)?;
         let before = script.replica(subject, first)?;
         require(

@@ -375,10 +375,8 @@ impl<S: StateMachine> Writer<'_, S> {
         body: Bytes,
     ) -> Result<(), Broken> {
         let mut entry = Entry::new(kind, count as u32, ProposalId::default(), time, body);
-        (entry.index, entry.generation) = (
-            Index(self.script.len() as u64 + 1),
-            Generation::new(1, NodeId(1)),
-        );
+        entry.index = Index(self.script.len() as u64 + 1);
+        entry.generation = Generation::new(1, NodeId(1));
         let what = format!(
             "the entry that follows {} commands fails",
             self.script.commands_before(self.script.len())
@@ -419,7 +417,8 @@ impl<S: StateMachine> Writer<'_, S> {
         let mut sizes = (1..=ENTRY_COMMANDS_MAX).rev().cycle();
         while !commands.is_empty() {
             let (entry, rest) = commands.split_at(commands.len().min(sizes.next().unwrap_or(1)));
-            (self.commands, commands) = (self.commands + entry.len(), rest);
+            self.commands = self.commands + entry.len();
+            commands = rest;
             self.append_entry_of(
                 self.time(),
                 &entry.iter().map(|(_, command)| command).collect::<Vec<_>>(),

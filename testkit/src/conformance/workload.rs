@@ -101,6 +101,7 @@ struct Generator {
 }
 
 impl Generator {
+    /// Returns the operations of one random change of the log.
     fn step(&mut self) -> Vec<Op> {
         let last = self.model.last().0;
         let compacted = self.model.compacted.0;
@@ -112,17 +113,20 @@ impl Generator {
             self.random.below(200)
         } as usize;
         match self.random.below(12) {
+            // Appends entries.
             0..=4 => {
                 let upto = last + self.random.between(1, 5);
                 (last + 1..=upto)
                     .map(|index| Op::Put(entry(index, round, bytes)))
                     .collect()
             }
+            // Overwrites an entry, or appends it.
             5 => vec![Op::Put(entry(
                 self.random.between(compacted + 1, last + 1),
                 round,
                 bytes,
             ))],
+            // Leaves a hole.
             6 => vec![Op::Put(entry(
                 last + self.random.between(2, 5),
                 round,

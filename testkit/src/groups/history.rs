@@ -8,6 +8,9 @@ use super::property::Property;
 use crate::cluster::{KEYS, Ledger};
 use crate::linearizability::{self, Call};
 
+/// Number of lower bits of a command that hold its number. The upper bits hold its group.
+const NUMBER_BITS: u32 = 24;
+
 type Violations = Vec<(Property, String)>;
 
 /// The index of a command's entry, and the command's offset in that entry.
@@ -21,6 +24,7 @@ pub(super) enum Outcome {
     Applied { at: Position, answered: u64 },
 }
 
+/// The commands that a group has applied, and the responses that its clients have received.
 #[derive(Default)]
 pub(super) struct History {
     /// Each command, with the digest of the state after it, from the first replica that applied it.
@@ -33,13 +37,13 @@ pub(super) struct History {
 
 /// Returns the group that is encoded in the upper bits of a command.
 const fn group_of(command: u64) -> GroupId {
-    GroupId((command >> 24) as u32)
+    GroupId((command >> NUMBER_BITS) as u32)
 }
 
 impl History {
     /// Records the invocation of a write, and returns a unique command for it.
     pub(super) fn begin_write(&mut self, group: GroupId, invoked: u64) -> u64 {
-        let command = u64::from(group.0) << 24 | self.writes.len() as u64;
+        let command = u64::from(group.0) << NUMBER_BITS | self.writes.len() as u64;
         self.writes.insert(command, (invoked, Outcome::Unknown));
         command
     }

@@ -26,6 +26,7 @@ const SETTLING_TIMEOUTS: u32 = 3;
 /// and a description.
 type Anomaly = (Property, Option<NodeId>, &'static str);
 
+/// The checker of a group's leadership and quiescence.
 pub(super) struct Leadership {
     capabilities: Capabilities,
     /// The longest election timeout.
@@ -72,7 +73,8 @@ impl Leadership {
     pub(super) fn check(&mut self, view: &View) -> Vec<(Property, String)> {
         let mut violations = self.check_leaders(view);
         if self.faults != view.faults {
-            (self.faults, self.faults_since) = (view.faults.clone(), view.now);
+            self.faults = view.faults.clone();
+            self.faults_since = view.now;
             self.clique = self.faults.clique();
             self.anomalies.clear();
             self.followers.clear();

@@ -11,6 +11,7 @@ use super::state::ClusterState;
 use crate::cluster::Ledger;
 use crate::shared::Shared;
 
+/// The state machine of a simulated group.
 pub(super) struct Machine {
     pub(super) group: GroupId,
     pub(super) node: NodeId,

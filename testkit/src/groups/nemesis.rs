@@ -1,6 +1,5 @@
-//! [`run`]: random clients and the nemesis, followed by the recovery phase.
-//!
-//! The *nemesis* injects random faults.
+//! [`run`]: random clients and random faults, followed by a phase without faults in which all
+//! groups must recover.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,10 +76,11 @@ pub fn run_recorded<E: Engine, D: Disk>(
     )
 }
 
-/// One in `LASTING_ONE_IN` faults lasts for `LASTING_TIMEOUTS` election timeouts, with no other
-/// fault meanwhile. The liveness properties need such a stable period to detect a violation.
-const LASTING_ONE_IN: u64 = 6;
-const LASTING_TIMEOUTS: u32 = 4;
+/// Rate of long faults, during which no other fault begins. The liveness properties need such a
+/// stable period to detect a violation.
+const LONG_FAULT_ONE_IN: u64 = 6;
+/// Duration of a long fault, in election timeouts.
+const LONG_FAULT_TIMEOUTS: u32 = 4;
 
 /// A period of constant load on one group.
 #[derive(Clone, Copy, Default)]
@@ -88,21 +88,34 @@ struct LoadPeriod {
     until: Duration,
     /// The clients send a request in one out of this many rounds. Zero means that the group is
     /// idle.
-    odds: u64,
+    request_one_in: u64,
     padding_bytes_max: u64,
 }
 
 impl LoadPeriod {
     fn drawn(now: Duration, rng: &mut Random) -> Self {
-        let (odds, millis_max) =
-            rng.choose([(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
+        let (request_one_in, millis_max) = rng.choose([
+            (0, 4000),   // idle
+            (0, 15_000), // idle for long
+            (1, 500),    // a burst
+            (4, 2000),   // steady load
+            (50, 6000),  // rare requests
+        ]);
         let until = now + Duration::from_millis(rng.below(millis_max));
         Self {
             until,
-            odds,
+            request_one_in,
             padding_bytes_max: rng.choose([8, 300, 3000]),
         }
     }
+}
+
+/// Draws the time until the next fault, which is about `mean` on average. One in five intervals is
+/// 32 times shorter, so that some faults follow each other closely.
+fn draw_fault_interval(mean: Duration, rng: &mut Random) -> Duration {
+    let micros = rng.below(mean.as_micros() as u64 * 5 / 2);
+    let divisor = rng.choose([1, 1, 1, 1, 32]);
+    Duration::from_micros(micros / divisor)
 }
 
 impl<E: Engine> Cluster<E> {
@@ -148,7 +161,7 @@ impl<E: Engine> Cluster<E> {
     fn run_fault_phase(&mut self) {
         let root = Random::new(self.plan.setup.seed);
         let rounds = &mut root.stream("rounds", 0);
-        let faults = &mut root.stream("storm", 0);
+        let faults = &mut root.stream("storm", 0); // the name is part of every seed
         let mut loads = BTreeMap::<GroupId, (LoadPeriod, Random)>::new();
         let mut fault_at = Duration::from_millis(faults.below(3000));
         while self.simulation.now() < self.plan.duration {
@@ -164,23 +177,21 @@ impl<E: Engine> Cluster<E> {
                 if period.until <= now {
                     *period = LoadPeriod::drawn(now, clients);
                 }
-                if clients.one_in(period.odds) {
+                if clients.one_in(period.request_one_in) {
                     self.request(group, *period, clients);
                 }
             }
             if fault_at <= now {
-                let is_long = faults.one_in(LASTING_ONE_IN);
+                let is_long = faults.one_in(LONG_FAULT_ONE_IN);
                 if let Some(mut rng) = self.simulation.admit_fault(faults) {
                     self.inject_random_fault(is_long, &mut rng);
                 }
-                // Some faults follow each other closely.
-                let micros = faults.below(self.plan.fault_interval.as_micros() as u64 * 5 / 2)
-                    >> faults.choose([0, 0, 0, 0, 5]);
+                let interval = draw_fault_interval(self.plan.fault_interval, faults);
                 fault_at = now
                     + if is_long {
-                        self.timeout * LASTING_TIMEOUTS
+                        self.timeout * LONG_FAULT_TIMEOUTS
                     } else {
-                        Duration::from_micros(micros)
+                        interval
                     };
                 if is_long && faults.one_in(2) {
                     let idle = LoadPeriod {
@@ -200,6 +211,7 @@ impl<E: Engine> Cluster<E> {
         let Some(&node) = rng.pick(&members) else {
             return;
         };
+        // `None` is a write.
         let level = rng.choose([
             None,
             None,
@@ -219,10 +231,9 @@ impl<E: Engine> Cluster<E> {
     }
 
     fn inject_random_fault(&mut self, is_long: bool, rng: &mut Random) {
-        let millis =
-            rng.below(self.plan.setup.fault_duration_max.as_millis() as u64) >> rng.below(5);
+        let millis = rng.of_any_magnitude(self.plan.setup.fault_duration_max.as_millis() as u64, 4);
         let duration = if is_long {
-            self.timeout * LASTING_TIMEOUTS
+            self.timeout * LONG_FAULT_TIMEOUTS
         } else {
             Duration::from_millis(millis)
         };

@@ -112,14 +112,14 @@ impl Plan {
         for group in first..first + draw_group_count(rng) {
             plan.groups.insert(GroupId(group), draw_members(rng, nodes));
         }
-        let odds = rng.between(2, 3);
+        let enabled_one_in = rng.between(2, 3);
         plan.faults = Fault::ALL
             .into_iter()
-            .filter(|_| rng.one_in(odds))
+            .filter(|_| rng.one_in(enabled_one_in))
             .collect();
         plan.group_faults = GroupFault::ALL
             .into_iter()
-            .filter(|_| rng.one_in(odds))
+            .filter(|_| rng.one_in(enabled_one_in))
             .collect();
         if plan.group_faults.contains(&GroupFault::Version) {
             plan.without_host_heartbeats =

@@ -40,6 +40,7 @@ pub(super) enum Step {
     Done,
 }
 
+/// An operator's replacement of a replica, while it is in progress.
 pub(super) struct Replacement {
     goal: ReplacementGoal,
     pub(super) step: Step,

@@ -14,6 +14,7 @@ use crate::hosts::Findings;
 /// A violated property, and the observed state.
 pub(super) type Violation = (Property, String);
 
+/// The operator's decisions and the checkers' observations for all groups.
 #[derive(Default)]
 pub(super) struct ClusterState {
     /// Whether a replica may apply committed entries that its own log lacks.

@@ -118,6 +118,7 @@ impl ActiveFaults {
     }
 }
 
+/// The state of all replicas of a group at one moment.
 #[derive(Default)]
 pub(super) struct View {
     pub(super) now: Duration,

@@ -47,6 +47,7 @@ impl PollState {
     }
 }
 
+/// The tokio runtime of a simulated process.
 pub(super) struct Executor {
     runtime: Runtime,
     poll_state: Shared<PollState>,

@@ -314,8 +314,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let mut rng = Random::new(self.rng.next());
         let machine = self.machine(node);
         let mut disk_state = machine.disk_state.lock();
-        (disk_state.had_fault, disk_state.faulty_until) =
-            (true, disk_state.faulty_until.max(until));
+        disk_state.had_fault = true;
+        disk_state.faulty_until = disk_state.faulty_until.max(until);
         machine.installation.inject(fault, &mut rng)
     }
 

@@ -131,6 +131,7 @@ impl<A> Drop for Running<A> {
     }
 }
 
+/// A simulated *machine*: a disk, a wall clock, and at most one running process.
 pub(super) struct Machine<A> {
     pub(super) installation: Box<dyn Installation<A>>,
     pub(super) disk_state: Shared<DiskState>,

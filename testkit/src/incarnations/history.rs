@@ -7,6 +7,7 @@ use super::Property;
 /// The result of a check. An error has the violated property and a description.
 pub(super) type Checked = Result<(), (Property, String)>;
 
+/// The values that one lifetime of the group has applied, and those that its clients have sent.
 pub(super) struct History {
     /// The values of the initial state, and then the applied commands.
     values: Vec<u64>,

@@ -27,14 +27,18 @@ impl StateMachine for Values {
     snapshot_with_serde!();
 }
 
+/// The state machine of a replica: [`Values`], whose changes are checked against the group's
+/// history.
 pub(super) struct Machine {
     pub(super) node: NodeId,
-    /// The incarnation that the replica's log belongs to.
+    /// The lifetime of the group that the replica's log belongs to: the number of earlier
+    /// bootstraps.
     pub(super) incarnation: usize,
     pub(super) values: Values,
     /// The position after the last command. `None` until this replica applies a command, and after
     /// a snapshot is restored.
     pub(super) next_change: Option<ChangePosition>,
+    /// The histories and the violations, which all replicas share.
     pub(super) world: Shared<World>,
 }
 

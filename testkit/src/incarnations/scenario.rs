@@ -22,6 +22,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Timeout of one attempt, after which the operator retries.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The scenario that deletes a group and bootstraps it again.
 pub(super) struct Incarnations {
     pub(super) simulation: Simulation<Slot>,
     pub(super) world: Shared<World>,
@@ -41,8 +42,8 @@ impl Incarnations {
         let root = Random::new(plan.seed);
         let mut rng = root.stream("operator", 0);
         let mut setup = Setup::new(plan.seed, HOSTS);
-        (setup.prints_journal, setup.fault_duration_max) =
-            (plan.prints_journal, Duration::from_secs(3));
+        setup.prints_journal = plan.prints_journal;
+        setup.fault_duration_max = Duration::from_secs(3);
         let world = Shared::new(World {
             findings: Findings::new(plan.watched_by),
             ..World::default()

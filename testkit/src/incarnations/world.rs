@@ -15,6 +15,7 @@ use crate::hosts::Findings;
 pub(super) const CLUSTER: &str = "incarnations";
 pub(super) const GROUP: GroupId = GroupId(7);
 
+/// The state of the scenario that outlives its processes.
 #[derive(Default)]
 pub(super) struct World {
     /// The hosts that should run a replica.

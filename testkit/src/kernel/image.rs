@@ -50,6 +50,7 @@ impl Image {
         }
     }
 
+    /// Returns the first entries of `range`: at least one entry, and otherwise at most `bytes_max`.
     pub(crate) fn read(&self, range: Range<Index>, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         let fits = |(_, entry): &(&Index, &Entry)| {
@@ -64,7 +65,7 @@ impl Image {
             .collect()
     }
 
-    /// Returns whether both images are equal, ignoring the watermark, which is only a hint.
+    /// Returns whether both images are equal, ignoring the stored hint of the commit index.
     pub(crate) fn agrees_with(&self, other: &Self) -> bool {
         let without_hints = |image: &Self| {
             let mut summary = image.summary.clone();
@@ -76,7 +77,7 @@ impl Image {
 
     /// Returns whether the log contains the entry with this index and fingerprint, or a snapshot
     /// covers the index.
-    pub(crate) fn covers(&self, index: Index, expected: (u32, u64)) -> bool {
+    pub(crate) fn covers(&self, index: Index, expected: Fingerprint) -> bool {
         let in_log = self
             .entries()
             .get(&index)
@@ -100,8 +101,17 @@ impl Image {
     }
 }
 
-/// Returns the checksum and the proposal sequence of an entry. Both are equal on every node once
-/// the entry is committed.
-pub(crate) fn fingerprint(entry: &Entry) -> (u32, u64) {
-    (entry.checksum, entry.proposal.sequence)
+/// The values by which an entry is recognized. They are equal on every node once the entry is
+/// committed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Fingerprint {
+    checksum: u32,
+    proposal_sequence: u64,
+}
+
+pub(crate) fn fingerprint(entry: &Entry) -> Fingerprint {
+    Fingerprint {
+        checksum: entry.checksum,
+        proposal_sequence: entry.proposal.sequence,
+    }
 }

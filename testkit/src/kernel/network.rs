@@ -207,7 +207,8 @@ impl Network {
     /// Replaces the model, and any temporary model, for the frames that are sent from now on. No
     /// link stays slow.
     pub(crate) fn set_model(&mut self, model: LinkModel) {
-        (self.model, self.temporary_model) = (model, None);
+        self.model = model;
+        self.temporary_model = None;
         self.links
             .values_mut()
             .for_each(|link| link.is_slow = false);

@@ -33,7 +33,8 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
         let Some(failure) = (self.reproduce)(&candidate) else {
             return false;
         };
-        (self.plan, self.failure) = (candidate, failure);
+        self.plan = candidate;
+        self.failure = failure;
         true
     }
 

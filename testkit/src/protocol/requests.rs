@@ -30,7 +30,8 @@ impl<E: Engine> Cluster<E> {
     /// Returns a new entry with this index and generation.
     pub fn placed(&mut self, index: u64, generation: Generation) -> Entry {
         let mut entry = self.entry(generation.node.0);
-        (entry.index, entry.generation) = (Index(index), generation);
+        entry.index = Index(index);
+        entry.generation = generation;
         entry
     }
 

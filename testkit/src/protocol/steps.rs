@@ -96,7 +96,8 @@ impl<E: Engine> Cluster<E> {
         if let Some(mark) = restored {
             let applied = mark.index;
             let member = self.member_mut(id);
-            (member.applied, member.restored) = (applied, Some(mark));
+            member.applied = applied;
+            member.restored = Some(mark);
             self.step(id, Event::Applied(applied));
         }
         for send in sends {

@@ -206,7 +206,8 @@ impl Event {
     /// Sets the inclusive range of entries that the event concerns.
     #[must_use]
     pub const fn about(mut self, first: u64, last: u64) -> Self {
-        (self.first, self.last) = (if first < last { Some(first) } else { None }, Some(last));
+        self.first = if first < last { Some(first) } else { None };
+        self.last = Some(last);
         self
     }
 

@@ -70,7 +70,8 @@ impl Recording {
 
     /// Sets the title, and the shell command that reproduces the run. `command` may be empty.
     pub fn set_title(&mut self, title: impl Into<String>, command: impl Into<String>) {
-        (self.title, self.command) = (title.into(), command.into());
+        self.title = title.into();
+        self.command = command.into();
     }
 
     /// Appends an event, which must not be earlier than the last event.

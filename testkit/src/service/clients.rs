@@ -169,7 +169,8 @@ impl<S: StateMachine> Member<S> {
             .as_mut()
             .filter(|session| session.sequence == sequence)
         {
-            (session.sequence, session.pending) = (sequence + 1, None);
+            session.sequence = sequence + 1;
+            session.pending = None;
         }
     }
 

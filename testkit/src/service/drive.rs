@@ -169,8 +169,10 @@ impl Disk for Drive {
 
     fn open(&mut self) -> Result<Self, StorageError> {
         let state = &mut *self.0.lock();
-        (state.writes, state.operations_left) = (Writes::default(), None);
-        (state.is_open, state.is_off) = (true, false);
+        state.writes = Writes::default();
+        state.operations_left = None;
+        state.is_open = true;
+        state.is_off = false;
         Ok(self.clone())
     }
 
@@ -186,7 +188,8 @@ impl Disk for Drive {
         };
         let drawn = state.rng.below(state.images.len() as u64 + 1) as usize;
         let image = state.images.get(drawn).unwrap_or(current).clone();
-        (state.images, state.left_by_crash) = (vec![image.clone()], Some(Ok(image)));
+        state.images = vec![image.clone()];
+        state.left_by_crash = Some(Ok(image));
     }
 
     fn kill(&mut self) {
@@ -200,7 +203,8 @@ impl Disk for Drive {
             .write(written)
             .expect("a log in memory accepts every batch");
         // The wakers hold tasks, and the tasks hold this drive.
-        (state.writes, state.is_off) = (Writes::default(), true);
+        state.writes = Writes::default();
+        state.is_off = true;
         if !state.images.is_empty() {
             state.left_by_crash = Some(DatabaseImage::of(state.directory.path()).map(Arc::new));
         }

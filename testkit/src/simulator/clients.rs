@@ -2,6 +2,7 @@
 //! requests, and abandon some requests. A new kind of operation is added here and to `History`.
 //! Clients with sessions are in `sessions`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -14,7 +15,12 @@ use crate::Random;
 use crate::cluster::{
     History, MemberPosition, OpId, OperationKind as Operation, OperationResult as Outcome,
 };
+use crate::kernel::delay::Resolution;
 use crate::recording::{Event, Kind};
+
+/// Time between two requests of a client.
+const REQUEST_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_micros(100)..=Duration::from_millis(200);
 
 /// Number of requests in a pipeline.
 const PIPELINE: u64 = 6;
@@ -27,11 +33,9 @@ impl<E: Engine> Simulation<E> {
             self.schedule_at(soon, SimEvent::ClientRequest { client });
             return Ok(());
         }
-        let wait = self.rngs.client.between(100, 200_000);
-        self.queue.schedule_in(
-            Duration::from_micros(wait),
-            SimEvent::ClientRequest { client },
-        );
+        let wait = Resolution::Micros.uniform(&mut self.rngs.client, &REQUEST_INTERVAL);
+        self.queue
+            .schedule_in(wait, SimEvent::ClientRequest { client });
         let write = !self.rngs.client.one_in(3);
         let count = if self.rngs.client.one_in(4) {
             PIPELINE
@@ -45,8 +49,8 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn request(&mut self, write: bool, count: u64) -> Checked {
         let now = self.queue.now();
         let at = self.rngs.client.below(self.members.len() as u64) as usize;
-        let padding = self.rngs.client.below(300) as usize;
-        let gives_up = self
+        let padding_bytes = self.rngs.client.below(300) as usize;
+        let timeout_us = self
             .rngs
             .client
             .one_in(10)
@@ -65,8 +69,8 @@ impl<E: Engine> Simulation<E> {
                     &self.history,
                 )
             };
-            let op = self.submit(at, kind, padding)?;
-            given_up = gives_up.map(|wait| (op, wait));
+            let op = self.submit(at, kind, padding_bytes)?;
+            given_up = timeout_us.map(|wait| (op, wait));
         }
         let what = if write { "writes" } else { "reads" };
         self.journal.line(now, || {
@@ -84,12 +88,12 @@ impl<E: Engine> Simulation<E> {
         member.running.is_some() && self.queue.now() >= member.paused_until
     }
 
-    /// Passes a request to a replica, without advancing the replica. A write has `padding` bytes.
+    /// Passes a request to a replica, without advancing the replica. A write has `padding_bytes` bytes.
     pub(super) fn submit(
         &mut self,
         at: MemberPosition,
         kind: Operation,
-        padding: usize,
+        padding_bytes: usize,
     ) -> Result<OpId, Violation> {
         let now = self.queue.now();
         let member = &mut self.members[at];
@@ -105,7 +109,9 @@ impl<E: Engine> Simulation<E> {
         if let Some(running) = &mut member.running {
             match kind {
                 Operation::Read { level, .. } => running.replica.read_at(local, level, op),
-                Operation::Write => running.replica.propose(local, command(op, padding)?, op),
+                Operation::Write => running
+                    .replica
+                    .propose(local, command(op, padding_bytes)?, op),
             }
         }
         Ok(op)
@@ -142,10 +148,10 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// Returns the encoded command `op`, with `padding` bytes.
-pub(super) fn command(op: OpId, padding: usize) -> Result<Bytes, Violation> {
+/// Returns the encoded command `op`, with `padding_bytes` bytes.
+pub(super) fn command(op: OpId, padding_bytes: usize) -> Result<Bytes, Violation> {
     let mut command = BytesMut::new();
-    let encoded = (op, vec![7_u8; padding]).encode(&mut command);
+    let encoded = (op, vec![7_u8; padding_bytes]).encode(&mut command);
     encoded.map_err(|error| Violation {
         property: "commands encode",
         what: error.0,

@@ -102,7 +102,9 @@ impl<E: Engine> Simulation<E> {
             return;
         }
         let member = &mut self.members[at];
-        (member.wiped, member.running, member.paused_until) = (true, None, Time::ZERO);
+        member.wiped = true;
+        member.running = None;
+        member.paused_until = Time::ZERO;
         member.disk.wipe(rng);
         self.checkers.wiped(&self.members[at], at);
         self.count(DiskFault::Wiped.name());

@@ -14,6 +14,18 @@ use crate::kernel::partition;
 use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
 
+/// The lowest node id of unknown peers.
+const UNKNOWN_PEER_ID_MIN: u64 = 1000;
+
+/// Maximum time for which a connection stays broken.
+const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(50);
+
+/// Maximum time until a node learns that a peer is down.
+const DOWN_REPORT_DELAY_MAX: Duration = Duration::from_millis(60);
+
+/// Maximum downtime of a node that has stopped on a disk error.
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// A kind of fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
@@ -128,6 +140,7 @@ impl<E: Engine> Simulation<E> {
                     .log(self.queue.now(), Kind::Partition, None, what);
                 let duration =
                     Duration::from_micros(rng.below(self.faults.partition_max_ms * 1000));
+                // A flapping partition is short, and returns soon after it has healed.
                 let flaps = rng.one_in(4);
                 let duration = if flaps { duration / 20 } else { duration };
                 self.queue.schedule_in(duration, SimEvent::Heal);
@@ -149,18 +162,13 @@ impl<E: Engine> Simulation<E> {
                 return self.break_connection(
                     chosen,
                     other,
-                    Duration::from_micros(rng.below(50_000)),
+                    Resolution::Micros.below(&mut rng, RECONNECT_DELAY_MAX),
                 );
             }
             Fault::Garbage => {
-                let bytes: Vec<u8> = (0..rng.below(40))
-                    .map(|_| rng.next() as u8 | 0x80)
-                    .collect();
+                let frame = garbage_frame(&mut rng, 40);
                 self.count("frames of random bytes");
-                let frame = Frame {
-                    head: bytes.into(),
-                    body: Bytes::new(),
-                };
+
                 return self.arrival(
                     chosen,
                     TransportEvent::Frame {
@@ -183,7 +191,9 @@ impl<E: Engine> Simulation<E> {
     fn jump(&mut self, chosen: usize, rng: &mut crate::Random) {
         let wrong_max = (self.plan.nodes() as usize - 1) / 2;
         let at = chosen % wrong_max.max(1);
-        let jump_ms = (rng.below(self.faults.wall_jump_max_ms) >> rng.below(25)).cast_signed();
+        let jump_ms = rng
+            .of_any_magnitude(self.faults.wall_jump_max_ms, 24)
+            .cast_signed();
         let offset_ms = if rng.one_in(2) { jump_ms } else { -jump_ms };
         self.members[at].wall_offset_ms = offset_ms;
         self.count("wall clocks jumped");
@@ -202,7 +212,8 @@ impl<E: Engine> Simulation<E> {
         self.process_ended(at, "crashes", "loses its power", down);
     }
 
-    /// Fails the open requests of a node whose process has ended, and schedules its restart.
+    /// Fails the open requests of a node whose process has ended, and schedules its restart after
+    /// `down`. `mark` is the counter of the event, and `how` describes the event for the log.
     pub(super) fn process_ended(
         &mut self,
         at: MemberPosition,
@@ -234,7 +245,7 @@ impl<E: Engine> Simulation<E> {
                 .map(|member| member.id)
                 .filter(|node| *node != peer)
             {
-                let delay = Duration::from_micros(self.rngs.crash.below(60_000));
+                let delay = Resolution::Micros.below(&mut self.rngs.crash, DOWN_REPORT_DELAY_MAX);
                 self.queue.schedule_in(delay, SimEvent::Down { node, peer });
             }
         }
@@ -248,7 +259,7 @@ impl<E: Engine> Simulation<E> {
     /// Ends the process of a node that has stopped on a disk error, and schedules its restart.
     pub(super) fn stopped_by_disk(&mut self, at: MemberPosition, cause: &str) {
         self.members[at].end();
-        let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
+        let down = Resolution::Micros.below(&mut self.rngs.crash, RESTART_DELAY_MAX);
         self.process_ended(
             at,
             "nodes stopped by their disk",
@@ -274,13 +285,7 @@ impl<E: Engine> Simulation<E> {
             );
         }
         self.count("frames from unknown peers");
-        let bytes: Vec<u8> = (0..rng.below(60))
-            .map(|_| rng.next() as u8 | 0x80)
-            .collect();
-        let frame = Frame {
-            head: bytes.into(),
-            body: Bytes::new(),
-        };
+        let frame = garbage_frame(rng, 60);
         self.arrival(at, TransportEvent::Connected(unknown_peer))?;
         self.arrival(
             at,
@@ -342,21 +347,18 @@ impl<E: Engine> Simulation<E> {
             && !self.is_recovering()
             && self.rngs.crash.one_in(self.faults.retime_one_in)
         {
+            // The operator has changed the timeouts.
             let min = Duration::from_millis(self.rngs.crash.between(500, 1_500));
             let heartbeat = min / self.rngs.crash.between(4, 12) as u32;
             let config = &mut self.members[at].config;
-            (
-                config.heartbeat,
-                config.election_timeout_min,
-                config.election_timeout_max,
-            ) = (heartbeat, min, min * 2);
+            config.heartbeat = heartbeat;
+            config.election_timeout_min = min;
+            config.election_timeout_max = min * 2;
             self.count("restarts with other timeouts");
         }
         let damaged = self.members[at].disk.damaged;
-        match (
-            self.members[at].start(self.queue.now(), self.workload.is_some()),
-            damaged,
-        ) {
+        let started = self.members[at].start(self.queue.now(), self.workload.is_some());
+        match (started, damaged) {
             (Ok(()), _) => {}
             (Err(StartFailure::Refused(error)), Some(fault)) => {
                 self.members[at].is_down_permanently = true;
@@ -421,5 +423,14 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// The lowest node id of unknown peers.
-const UNKNOWN_PEER_ID_MIN: u64 = 1000;
+/// Returns a frame of fewer than `bytes_end` random bytes. Each byte has its highest bit set, so
+/// the frame does not begin with the kind of any message.
+fn garbage_frame(rng: &mut crate::Random, bytes_end: u64) -> Frame {
+    let bytes: Vec<u8> = (0..rng.below(bytes_end))
+        .map(|_| rng.next() as u8 | 0x80)
+        .collect();
+    Frame {
+        head: bytes.into(),
+        body: Bytes::new(),
+    }
+}

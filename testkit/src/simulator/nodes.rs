@@ -1,6 +1,7 @@
 //! Handles the events of a node, and executes the outputs of its replica. This module takes the
 //! place of the node's driver.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_consensus_api::{
@@ -17,7 +18,18 @@ use crate::cluster::{
     split_snapshot,
 };
 use crate::kernel::coverage::hit;
+use crate::kernel::delay::Resolution;
 use crate::recording::{Event, Kind};
+
+/// Time after which a deferred commit index is sent.
+const FLUSH_DELAY: RangeInclusive<Duration> = Duration::from_micros(1)..=Duration::from_millis(1);
+
+/// Time that saving a snapshot takes.
+const SNAPSHOT_TIME: RangeInclusive<Duration> =
+    Duration::from_micros(100)..=Duration::from_millis(50);
+
+/// Maximum downtime of a node that is upgraded.
+const UPGRADE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Interval at which a log retries a write while its disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_millis(50);
@@ -293,7 +305,7 @@ impl<E: Engine> Simulation<E> {
             }
             Some(ApplyWork::Snapshot) => {
                 let (mark, bytes) = self.snapshot(at)?;
-                let wait = Duration::from_micros(self.rngs.apply.between(100, 50_000));
+                let wait = Resolution::Micros.uniform(&mut self.rngs.apply, &SNAPSHOT_TIME);
                 let limits = &mut self.members[at].limits;
                 limits.has_slow_snapshot = !limits.snapshot_time.is_zero();
                 let wait = wait + limits.snapshot_time;
@@ -322,7 +334,7 @@ impl<E: Engine> Simulation<E> {
             return Err(Violation { property, what });
         }
         self.members[at].end();
-        let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
+        let down = Resolution::Micros.below(&mut self.rngs.crash, UPGRADE_TIME_MAX);
         self.process_ended(
             at,
             "nodes too old for their cluster",
@@ -424,7 +436,7 @@ impl<E: Engine> Simulation<E> {
         self.schedule_wake(at, deadline);
         if flush {
             self.count("commit index deferred");
-            let wait = Duration::from_micros(self.rngs.flush.between(1, 1_000));
+            let wait = Resolution::Micros.uniform(&mut self.rngs.flush, &FLUSH_DELAY);
             self.schedule_for_node(at, wait, NodeEvent::Flush);
         }
         Ok(())
@@ -544,12 +556,13 @@ impl<E: Engine> Simulation<E> {
             if let Some(running) = &mut self.members[at].running {
                 running.apply.push_back(work);
             }
-            let slow = if self.rngs.apply.one_in(50) {
+            // The state machine is occasionally slow.
+            let wait_max_us = if self.rngs.apply.one_in(50) {
                 100_000
             } else {
                 50
             };
-            let wait = Duration::from_micros(self.rngs.apply.between(1, slow));
+            let wait = Duration::from_micros(self.rngs.apply.between(1, wait_max_us));
             self.schedule_for_node(at, wait, NodeEvent::Apply);
         }
         self.read(at, reads);

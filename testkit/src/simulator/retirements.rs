@@ -6,6 +6,10 @@ use std::time::Duration;
 use quorate_consensus_api::{Engine, NodeId, Role, Time};
 
 use super::{SimEvent, Simulation, position};
+use crate::kernel::delay::Resolution;
+
+/// Maximum time from the acknowledgement of a removal to the shutdown.
+const SHUTDOWN_DELAY_MAX: Duration = Duration::from_millis(500);
 
 impl<E: Engine> Simulation<E> {
     /// Schedules the shutdown of some of the members that an acknowledged change has removed,
@@ -16,7 +20,7 @@ impl<E: Engine> Simulation<E> {
             let wait = if rng.one_in(2) {
                 Duration::ZERO
             } else {
-                Duration::from_micros(rng.below(500_000))
+                Resolution::Micros.below(rng, SHUTDOWN_DELAY_MAX)
             };
             if rng.one_in(self.faults.retire_one_in) {
                 self.queue

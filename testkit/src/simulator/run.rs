@@ -11,6 +11,7 @@ use crate::cluster::{Disk, Medium};
 use crate::kernel::journal::Journal;
 use crate::recording::{Kind, Recording};
 
+/// The result of a step of the simulation, after which the checkers have run.
 pub(crate) type Checked = Result<(), Violation>;
 
 /// The violation that ended a run, and the report up to that point.

@@ -1,6 +1,7 @@
 //! Simulated clients with sessions. They send each command several times to random nodes: while an
 //! earlier attempt is in flight, and sometimes after the response.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -10,15 +11,21 @@ use quorate_node::SessionAnswer;
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation};
 use crate::cluster::OpId;
+use crate::kernel::delay::Resolution;
+
+/// Time between two requests of a client.
+const REQUEST_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(1);
+
+/// Time between two attempts of a request.
+const RETRY_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(3);
 
 impl<E: Engine> Simulation<E> {
     /// Sends a client's next request in its session, and schedules the request after it.
     pub(super) fn next_session_request(&mut self, client: u64) -> Checked {
-        let wait = self.rngs.session.between(10_000, 1_000_000);
-        self.queue.schedule_in(
-            Duration::from_micros(wait),
-            SimEvent::SessionRequest { client },
-        );
+        let wait = Resolution::Micros.uniform(&mut self.rngs.session, &REQUEST_INTERVAL);
+        self.queue
+            .schedule_in(wait, SimEvent::SessionRequest { client });
         match self.sessions.begin(client) {
             Some(request_id) => self.send_session_request(request_id),
             None => Ok(()),
@@ -34,11 +41,8 @@ impl<E: Engine> Simulation<E> {
         if request.ended || (request.answer.is_some() && !self.rngs.session.one_in(3)) {
             return Ok(());
         }
-        let wait = self.rngs.session.between(1_000, 3_000_000);
-        self.schedule_at(
-            now + Duration::from_micros(wait),
-            SimEvent::SessionRetry { request_id },
-        );
+        let wait = Resolution::Micros.uniform(&mut self.rngs.session, &RETRY_INTERVAL);
+        self.schedule_at(now + wait, SimEvent::SessionRetry { request_id });
         let at = self.next_node();
         let idle_max_ms = self.rngs.session.between(500, 60_000);
         let mut command = BytesMut::new();

@@ -29,6 +29,7 @@ type SharedTurns = Arc<AsyncMutex<Turns>>;
 #[derive(Default)]
 pub(super) struct HostedTurns(Mutex<Runs>);
 
+/// The executions of remote transactions for which this host waits in queues, or holds turns.
 #[derive(Default)]
 struct Runs {
     by_id: BTreeMap<u64, HostedRun>,

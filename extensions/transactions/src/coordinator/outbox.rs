@@ -63,6 +63,7 @@ struct Queue {
     resolutions: VecDeque<QueuedResolution>,
 }
 
+/// A resolution that waits for the next command to its partition.
 struct QueuedResolution {
     resolution: Resolution,
     /// The counter to decrement once the partition has applied the resolution.

@@ -22,6 +22,7 @@ const FILE_BYTES_MAX: usize = FULL_BYTES + record::BODY_BYTES_MAX + 1024;
 
 const _: () = assert!(((FULL_BYTES / record::HEADER_BYTES) as u64) < DIRECTORY_ENTRIES);
 
+/// The header of a file of entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     cluster: ClusterId,

@@ -104,6 +104,7 @@ pub(crate) fn read_snapshot(snapshot: Arc<dyn SnapshotReader>, offset: u64) -> i
     BufReader::with_capacity(SNAPSHOT_CHUNK_BYTES_MAX, SnapshotBytes { snapshot, offset })
 }
 
+/// A sequential reader of a snapshot.
 struct SnapshotBytes {
     snapshot: Arc<dyn SnapshotReader>,
     offset: u64,

@@ -67,6 +67,7 @@ pub(super) struct Episode {
     conditions: Conditions,
 }
 
+/// The progress of an [`Episode`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     /// The victims are not chosen yet.

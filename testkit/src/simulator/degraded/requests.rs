@@ -41,6 +41,7 @@ pub(super) struct Requests {
     backlog: Option<OpId>,
 }
 
+/// A client's request, which is retried until it succeeds.
 #[derive(Clone, Copy, Debug)]
 struct Request {
     at: MemberPosition,

@@ -40,6 +40,7 @@ impl<E: Engine> Schedule<E> {
         self.random.below(100) < percent
     }
 
+    /// Takes one random action. The length of each range is its probability in parts per thousand.
     pub(super) fn advance(&mut self) {
         match self.random.below(1000) {
             0..600 => self.deliver_something(),
