@@ -61,7 +61,8 @@ pub(crate) enum Item {
     Signal(Signal),
 }
 
-pub(crate) fn is_bundle(frame: &Frame) -> bool {
+/// Returns whether `frame` is a bundle, and not a frame of group 0.
+pub fn is_bundle(frame: &Frame) -> bool {
     frame.head.first() == Some(&KIND)
 }
 
@@ -94,6 +95,23 @@ pub(crate) fn of_frame(group: GroupId, frame: Frame) -> Frame {
 /// Appends a signal.
 pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
     signal.put(out);
+}
+
+/// Returns the group of each frame in `bundle`, with the offset of the group's ID in the bundle's
+/// head. A simulated network uses them to drop the frames of single groups.
+///
+/// # Errors
+/// If an item is invalid.
+pub fn groups_in_bundle(bundle: &Frame) -> Result<Vec<(GroupId, usize)>, MessageError> {
+    let mut items = Items::of(bundle.clone());
+    let mut groups = Vec::new();
+    while !items.0.head.is_empty() {
+        let item_offset = bundle.head.len() - items.0.head.len();
+        if let Item::Frame(group, _) = items.take()? {
+            groups.push((group, item_offset + size_of_val(&FRAME)));
+        }
+    }
+    Ok(groups)
 }
 
 /// An iterator over the items of a bundle. It ends after the first error.

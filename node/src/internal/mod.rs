@@ -18,6 +18,7 @@ pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
 pub use crate::handle::shared::{INTERNAL_COMMAND, OTHER_TYPES};
+pub use crate::host::bundle::{groups_in_bundle, is_bundle};
 #[cfg(feature = "prometheus")]
 pub use crate::metrics::exposition::Exposition;
 pub use crate::metrics::histogram::{Buckets, Histogram};

@@ -1,14 +1,12 @@
-//! Parses the bundles in which hosts exchange the frames of their groups. `transport-tcp/FORMAT.md`
-//! specifies the encoding.
+//! Inspects and filters bundles: the transport frames in which a host sends the messages of many
+//! groups.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use bytes::Buf;
-use quorate_consensus_api::{Frame, Generation, GroupId, Index, Message};
+use quorate_consensus_api::{Frame, GroupId, Index, Message};
+use quorate_node::internal::{groups_in_bundle, is_bundle};
 
-/// The first byte of a bundle's head.
-const BUNDLE: u8 = 19;
 /// A group number that no host runs.
 const UNUSED_GROUP: GroupId = GroupId(u32::MAX);
 
@@ -47,7 +45,8 @@ pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
         .into_iter()
         .filter(|(addressee, _)| *addressee == group)
     {
-        head[offset..offset + 4].copy_from_slice(&UNUSED_GROUP.0.to_le_bytes());
+        let id = UNUSED_GROUP.0.to_le_bytes();
+        head[offset..offset + id.len()].copy_from_slice(&id);
     }
     Some(Frame {
         head: head.into(),
@@ -58,40 +57,6 @@ pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
 /// Returns the group of each message in a bundle, with the offset of the group number in the head.
 /// Returns `None` for a frame of group 0, which is not bundled.
 fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
-    let mut rest = frame.head.clone();
-    let mut found = Vec::new();
-    rest.try_get_u8().ok().filter(|kind| *kind == BUNDLE)?;
-    while let Ok(kind) = rest.try_get_u8() {
-        let skipped = match kind {
-            // A message of a group. Kind 2 is the last message, whose body is the body of the
-            // bundle.
-            1 | 2 => {
-                let offset = frame.head.len() - rest.len();
-                found.push((GroupId(rest.get_u32_le()), offset));
-                let head_bytes = rest.get_u32_le();
-                rest.advance(head_bytes as usize);
-                if kind == 1 {
-                    rest.get_u32_le() as usize
-                } else {
-                    0
-                }
-            }
-            // A host heartbeat.
-            3 => 3 * 8 + 1,
-            // A quiescence record.
-            4 => {
-                rest.advance(4);
-                Generation::decode(&mut rest).expect("the simulated network damages no frame");
-                rest.advance(8 + 4);
-                rest.get_u8().into()
-            }
-            // A group is no longer quiescent, or its leader is to be woken.
-            5 | 6 => 4,
-            // The start and the end of a full resync.
-            7 | 8 => 0,
-            _ => panic!("a bundle has an item of kind {kind}; teach the simulator its length"),
-        };
-        rest.advance(skipped);
-    }
-    Some(found)
+    is_bundle(frame)
+        .then(|| groups_in_bundle(frame).expect("the simulated network damages no frame"))
 }
