@@ -12,7 +12,7 @@ use crate::map::Map;
 use crate::retry::{FailedAttempt, failure_kind};
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 impl Router {
     /// Runs `attempt` with the newest map, and again after each temporary failure, until
@@ -66,7 +66,7 @@ impl Router {
             let outcome = if host == context.id {
                 Some(call.await)
             } else {
-                unless(self.wait_until_unreachable(host, group), call).await
+                cancel_on(self.wait_until_unreachable(host, group), call).await
             };
             let silent = || {
                 let error = Error::unavailable(format!("host {host} does not respond"));

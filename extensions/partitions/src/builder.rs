@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_consensus_api::{Engine, GroupId, NodeId, OptionError, StartError};
+use quorate_consensus_api::{Engine, NodeId, OptionError, StartError};
 use quorate_node::internal::{GroupBuilderInternals, HostInternals};
 use quorate_node::{Choice, Host};
 use tokio::runtime::Handle;
@@ -18,6 +18,7 @@ use crate::launch::Launch;
 use crate::map::layout::{Layout, Scheme};
 use crate::map::machine::MapMachine;
 use crate::map::zones::Zones;
+use crate::map_group::MAP_GROUP;
 use crate::map_manager::StartMap;
 use crate::partition::Partition;
 use crate::replica_manager::{Configure, TypedShards};
@@ -260,7 +261,7 @@ fn start_map<D: 'static, E: Choice + 'static>(
     configure: Configure<MapMachine, D, E>,
 ) -> StartMap {
     Box::new(move |voters, machine, log, lineage| {
-        let builder = host.group(GroupId::ZERO, voters.iter().copied(), machine);
+        let builder = host.group(MAP_GROUP, voters.iter().copied(), machine);
         let builder = configure(builder)
             .replacement_log(log)
             .continue_lineage(lineage);

@@ -22,6 +22,7 @@ use crate::image::Exports;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
+use crate::map_group::MAP_GROUP;
 use crate::map_replica::MapReplica;
 use crate::retry::Attempts;
 use crate::routed::Request;
@@ -29,7 +30,7 @@ use crate::rpc::Rpc;
 use crate::rpc::message::Presence;
 use crate::shard::request::Reply;
 use crate::statistics::Statistics;
-use crate::timer::{sleep_until, unless};
+use crate::timer::{cancel_on, sleep_until};
 
 pub(crate) type Replicas = BTreeMap<GroupId, ShardHandle>;
 
@@ -239,7 +240,7 @@ impl HostContext {
     /// Returns the leader of `group`, as known to the local replica. With a leaderless engine, the
     /// first reachable voter counts as the leader. No result may depend on the leader being unique.
     pub(crate) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        if group == GroupId::ZERO {
+        if group == MAP_GROUP {
             self.map_replica().coordinator()
         } else {
             self.replica(group)?.coordinator()
@@ -255,7 +256,7 @@ impl HostContext {
         // Read the epoch first, so that the replica is at least as current as that epoch.
         let applied_epoch = self.applied_epoch.load(Ordering::Acquire);
         let status = match group {
-            GroupId::ZERO => Some(self.map_replica().status()),
+            MAP_GROUP => Some(self.map_replica().status()),
             _ => self.replica(group).map(|replica| replica.status()),
         };
         let status = status.filter(|status| status.stopped.is_none());
@@ -354,7 +355,7 @@ impl HostContext {
             if self.clock.now() >= deadline {
                 return Ok(None);
             }
-            unless(sleep_until(&*self.clock, deadline), changed).await;
+            cancel_on(sleep_until(&*self.clock, deadline), changed).await;
         }
     }
 

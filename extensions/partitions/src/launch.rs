@@ -1,5 +1,5 @@
-//! [`Launch`]: starts the tasks of one host's partitions. It is not generic, so the tasks are
-//! compiled in this crate.
+//! [`Launch`]: starts the background tasks that run the partitions of one host. It is not generic,
+//! so the tasks are compiled in this crate.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, RwLock};
@@ -23,7 +23,7 @@ use crate::map::machine::LatestMap;
 use crate::map::zones::Zones;
 use crate::map_manager::{MapManager, StartMap};
 use crate::map_replica::MapReplica;
-use crate::planner::driver;
+use crate::planner;
 use crate::reconciler::Reconciler;
 use crate::reconciler::readmission::report_lost_logs;
 use crate::replica_manager::{ReplicaManager, Shards};
@@ -32,7 +32,7 @@ use crate::rpc::Rpc;
 use crate::rpc::identity::IdentityCheck;
 use crate::server::Server;
 use crate::statistics::Statistics;
-use crate::timer::unless;
+use crate::timer::cancel_on;
 
 /// The host channel that carries the RPCs between routers.
 const CHANNEL: u32 = u32::MAX - 1;
@@ -69,8 +69,10 @@ impl Launch {
         } = self;
         let id = host.id();
         let clock = host.clock();
+        // The newest version of the map that this host has seen.
         let latest = Arc::new(LatestMap::default());
         let has_logs = host.groups().into_iter().any(Map::is_partition_id);
+        // Rejects the RPCs of hosts that belong to another cluster of the same name.
         let identity = Arc::new(IdentityCheck::new(latest.clone(), has_logs));
         let rpc = Rpc::new(
             host.channel(CHANNEL)?,
@@ -118,16 +120,21 @@ impl Launch {
         let server = Server::new(router.clone());
         let reconciler = Reconciler::new(router.clone());
         let manage_replicas = async move {
-            unless(Box::pin(map_manager.run(&context)), replica_manager.run()).await;
+            cancel_on(Box::pin(map_manager.run(&context)), replica_manager.run()).await;
             context.stop();
         };
         let tasks = vec![
+            // Serves the requests of other hosts.
             runtime.spawn(server.run()),
+            // Starts and removes this host's replicas, as the map says.
             runtime.spawn(manage_replicas),
+            // Fetches newer maps from other hosts.
             runtime.spawn(async move { _ = gossip.run().await }),
+            // Executes splits and moves.
             runtime.spawn(async move { _ = reconciler.run().await }),
             runtime.spawn(report_lost_logs(router.clone())),
-            runtime.spawn(driver::run(router.clone())),
+            // Balances leaders and replicas, while this host leads the map.
+            runtime.spawn(planner::driver::run(router.clone())),
         ];
         Ok(Partitions::new(
             router,

@@ -72,6 +72,7 @@ pub mod internal;
 mod key;
 mod launch;
 mod map;
+mod map_group;
 mod map_manager;
 mod map_replica;
 mod partition;

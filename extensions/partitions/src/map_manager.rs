@@ -22,8 +22,9 @@ use crate::map::change::Change;
 use crate::map::layout::Layout;
 use crate::map::machine::{LatestMap, MapMachine, RECOVERY_VERSION, VERSION};
 use crate::map::zones::Zones;
+use crate::map_group::MAP_GROUP;
 use crate::rpc::identity::IdentityCheck;
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 /// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map
 /// allocates no such number.
@@ -153,7 +154,11 @@ impl MapManager {
                 let (first, _) = select(pin!(outdated), pin!(misjoined)).await.factor_first();
                 first
             };
-            let needed = unless(replica.run_until(pending::<()>()), unless(upkeep, needed)).await;
+            let needed = cancel_on(
+                replica.run_until(pending::<()>()),
+                cancel_on(upkeep, needed),
+            )
+            .await;
             let Some(Some(needed)) = needed else {
                 // The replica has stopped, or its upkeep has failed.
                 return Err(Error::Stopped);
@@ -350,7 +355,7 @@ pub const fn is_log_of_recovered_map(group: GroupId) -> bool {
 /// Returns the group number under which the host stores the log of `generation`.
 const fn log_of(generation: u32) -> GroupId {
     if generation == 0 {
-        GroupId::ZERO
+        MAP_GROUP
     } else {
         GroupId(LOG_BASE + generation)
     }

@@ -29,7 +29,7 @@ use crate::shard::once::RequestId;
 use crate::shard::request::{Reply, once_bytes, step_bytes};
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::slow_replicas::{SlowReplicas, Target};
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 /// The first backoff between two attempts. It doubles, up to a quarter of `probe_timeout`.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
@@ -333,7 +333,7 @@ impl Router {
                     .await
             } else {
                 let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
-                let response = unless(self.wait_until_unreachable(host, group), call).await;
+                let response = cancel_on(self.wait_until_unreachable(host, group), call).await;
                 response.unwrap_or_else(|| {
                     Err(Error::unavailable(format!(
                         "host {host} no longer responds"
@@ -371,7 +371,7 @@ impl Router {
             let newer = self
                 .context
                 .map_where(deadline, |newer| newer.epoch() > map.epoch());
-            unless(backed_off, newer).await.transpose().map(drop)
+            cancel_on(backed_off, newer).await.transpose().map(drop)
         })
     }
 

@@ -1,8 +1,8 @@
 //! The methods of [`Node`] for quorate's own work, which clients must not starve.
 //!
-//! An *internal request* takes no budget, so it never waits behind clients. An internal command
-//! also has its own queue in the replica, which takes turns with the queue of the clients. Each
-//! caller limits the number of its internal requests in flight.
+//! An *internal request* does not count towards the limit of bytes in flight, so it never waits
+//! behind clients. An internal command also has its own queue in the replica, which takes turns
+//! with the queue of the clients. Each caller limits the number of its internal requests in flight.
 
 use std::any::Any;
 

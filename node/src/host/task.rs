@@ -1,5 +1,10 @@
-//! [`Task`]: the tokio task of a host. It routes incoming frames to mailboxes, polls the storage,
-//! sends bundles, and sends host heartbeats.
+//! [`Task`]: the tokio task of a host, which runs many groups on one transport and one storage. It
+//! routes incoming frames to the groups' mailboxes, polls the storage, and sends the groups' frames
+//! in bundles.
+//!
+//! It also drives the [link](crate::host::link) with each peer, whose host heartbeats replace the
+//! heartbeats of idle groups. Group 0 is special: its frames are not bundled, and it gets all other
+//! events of the transport.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::future::poll_fn;
@@ -45,7 +50,7 @@ pub(crate) struct Task {
     report_transmission_at: BTreeMap<NodeId, Time>,
     /// Whether all groups have been asked to stop.
     has_stopped_all: bool,
-    /// A reused buffer.
+    /// The transport events of the current poll. The buffer is reused.
     arrivals: Vec<TransportEvent>,
     /// The actions that a link has requested, and that are not executed yet.
     actions: Vec<LinkAction>,

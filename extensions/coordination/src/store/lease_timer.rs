@@ -1,15 +1,20 @@
 //! [`LeaseTimer`]: ends each lease as soon as its TTL has passed on a member's monotonic clock.
 //!
-//! The lease clock alone ends a lease after 1.1 × TTL, and loses time during elections and stalls.
-//! A `LeaseTimer` measures each lease separately instead, from the moment at which its member first
-//! sees the last renewal. That moment is after the holder sent the renewal, so the lease never ends
-//! early. Every member measures, so a new leader continues without a loss. [`Command::Expire`]
-//! spares a lease that was renewed in the meantime, so the command may be delayed or repeated.
+//! The store's replicated [lease clock](crate::LeaseClock) alone ends a lease after 1.1 × TTL, and
+//! loses time during elections and stalls. A `LeaseTimer` measures each lease separately instead,
+//! from the moment at which its member first sees the last renewal. That moment is after the holder
+//! sent the renewal, so the lease never ends early. Every member measures, so a new leader
+//! continues without a loss. [`Command::Expire`] spares a lease that was renewed in the meantime,
+//! so the command may be delayed or repeated.
 //!
 //! Holders cannot renew while the cluster stalls. After a stall, no lease ends for [`GRACE`]. A
 //! stall that is longer than an election does not count at all.
 //!
-//! Each grant or renewal has a *serial number* that is local to the member.
+//! | name | clock |
+//! |---|---|
+//! | `now` | the member's monotonic clock |
+//! | `counted_now`, deadlines | `now` without the stalls that do not count |
+//! | `clock_ms` | the lease clock, which each log entry advances by at most `STEP_MAX_MS` |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,12 +51,13 @@ const OBSOLETE_MIN: usize = 1024;
 /// able to decode [`Command::Expire`].
 #[derive(Default, Debug)]
 pub struct LeaseTimer {
-    /// The end of each renewal's TTL, by serial number. Times exclude `uncounted`.
+    /// The end of each renewal's TTL, by serial number. The member's store numbers all grants and
+    /// renewals in the order in which it applies them.
     deadlines: BTreeMap<u64, Duration>,
     /// The entries of `deadlines`, ordered by time.
     queue: BTreeSet<(Duration, u64)>,
     /// The lowest serial number that has no deadline yet.
-    next_serial: u64,
+    unmeasured_from: u64,
     /// The last progress, and the local time at which this member first saw that progress.
     progress: Option<(Progress, Duration)>,
     /// Total duration of the stalls that do not count.
@@ -81,12 +87,13 @@ impl LeaseTimer {
             return None;
         }
         self.record_progress(store, now);
-        let time = now.saturating_sub(self.uncounted);
-        self.record_renewals(leases, time);
+        let counted_now = now.saturating_sub(self.uncounted);
+        self.record_renewals(leases, counted_now);
         if self.is_stalled(now) || now < self.grace_until {
             return None;
         }
-        let due_until = time.checked_sub(if leads { LEADER_DELAY } else { FOLLOWER_DELAY })?;
+        let due_until =
+            counted_now.checked_sub(if leads { LEADER_DELAY } else { FOLLOWER_DELAY })?;
         let expired = self.due(leases, due_until);
         (!expired.is_empty()).then_some(Command::Expire {
             read_at_ms: leases.clock_ms,
@@ -128,32 +135,37 @@ impl LeaseTimer {
             if gap > COUNTED_STALL_MAX {
                 self.uncounted += gap;
             }
-            // The member catches up with its log, so the renewals that it has seen are older than
-            // they seemed.
-            if Duration::from_millis(clock_ms.saturating_sub(last.clock_ms + 2 * STEP_MAX_MS)) > gap
-            {
-                self.next_serial = 0;
+            // A lease clock that has outrun the local clock shows that the member is catching up
+            // with its log. So the renewals that it has seen are older than they seemed.
+            let advance_ms = clock_ms.saturating_sub(last.clock_ms + 2 * STEP_MAX_MS);
+            if Duration::from_millis(advance_ms) > gap {
+                self.measure_all_again();
             }
         }
         self.progress = Some((current, now));
     }
 
-    /// Sets a deadline for each grant and renewal since the last poll. `time` is the local time
-    /// without the stalls that do not count.
-    fn record_renewals(&mut self, leases: &Leases, time: Duration) {
-        for (serial, lease) in leases.renewals_from(self.next_serial) {
+    /// Makes the next call of `record_renewals` visit all renewals, which can only bring their
+    /// deadlines forward.
+    fn measure_all_again(&mut self) {
+        self.unmeasured_from = 0;
+    }
+
+    /// Sets a deadline for each grant and renewal since the last poll.
+    fn record_renewals(&mut self, leases: &Leases, counted_now: Duration) {
+        for (serial, lease) in leases.renewals_from(self.unmeasured_from) {
             // The lease clock never gains more than one step on real time.
             let age_ms = leases
                 .clock_ms
                 .saturating_sub(leases.renewed_at_ms(lease) + STEP_MAX_MS);
-            let measured =
-                time + Duration::from_millis((lease.ttl_seconds * 1000).saturating_sub(age_ms));
+            let measured = counted_now
+                + Duration::from_millis((lease.ttl_seconds * 1000).saturating_sub(age_ms));
             let deadline = self.deadlines.entry(serial).or_insert(measured);
             self.queue.remove(&(*deadline, serial));
             *deadline = measured.min(*deadline);
             self.queue.insert((*deadline, serial));
         }
-        self.next_serial = leases.next_serial;
+        self.unmeasured_from = leases.next_serial;
         if self.deadlines.len() > 2 * leases.len() + OBSOLETE_MIN {
             self.deadlines
                 .retain(|serial, _| leases.by_serial(*serial).is_some());

@@ -15,7 +15,7 @@ use quorate_retry::{FailureKind, Failures, RetrySafety};
 use crate::admin::protocol::AdminRequest;
 use crate::error::Error;
 use crate::retry::remote_failure_kind;
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 /// Timeout of a repeatable request, after which the next host is asked. Other requests end at the
 /// host's `change_deadline`.
@@ -139,7 +139,7 @@ impl RemoteHosts {
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
         let timed_out = Err(ClientError::outcome_unknown("the host has not responded"));
-        unless(sleep(&self.clock, RESPONSE_TIMEOUT), call)
+        cancel_on(sleep(&self.clock, RESPONSE_TIMEOUT), call)
             .await
             .unwrap_or(timed_out)
     }

@@ -1,5 +1,5 @@
-//! The restore of plain partitions and of tables. A [`RestoreTarget`] provides the steps that
-//! depend on the kind of state.
+//! The restore of a backup onto partitions, with or without a transactional table. A
+//! [`RestoreTarget`] provides the steps that depend on the kind of state.
 //!
 //! 1. Stop every partition: it must be empty, and then serves nothing.
 //! 2. Split the ranges at the backup's boundaries, and spread the empty partitions over the hosts.

@@ -16,6 +16,7 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
+use crate::map_group::MAP_GROUP;
 use crate::partition::Partition;
 use crate::planner::plan::Plan;
 use crate::timer::sleep;
@@ -204,7 +205,7 @@ impl<S: Partition> Partitions<S> {
                     continue;
                 }
             }
-            let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+            let reachable = context.hosts_where(hosts, MAP_GROUP, |_| true).await;
             let Some(unreachable) = hosts.iter().find(|host| !reachable.contains(host)) else {
                 return Ok(reachable);
             };

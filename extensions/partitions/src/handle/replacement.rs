@@ -16,6 +16,7 @@ use crate::handle::Partitions;
 use crate::map::change::Change;
 use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
+use crate::map_group::MAP_GROUP;
 use crate::partition::Partition;
 
 /// Maximum number of groups that [`Partitions::caught_up`] checks concurrently.
@@ -78,13 +79,14 @@ impl<S: Partition> Partitions<S> {
             }
             return Err(Error::refused(format!("there is no host {old}")));
         }
-        if context.presence_at(old, GroupId::ZERO).await.is_some() {
+        if context.presence_at(old, MAP_GROUP).await.is_some() {
             return Err(Error::refused(format!(
                 "host {old} responds; stop it, or add host {new} and drain host {old}"
             )));
         }
         let members = context.map_replica().members().await?;
         let is_taken = members.address(old) == Some(&address) || map.address(old) == address;
+        // An empty address is no address. `take_over` sets it once `old` has given it up.
         self.add_host(new, if is_taken { "" } else { &address })
             .await?;
         self.change(Change::Drain(old)).await?;
@@ -96,12 +98,14 @@ impl<S: Partition> Partitions<S> {
         Ok(())
     }
 
-    /// Takes the remaining steps of a replacement.
+    /// Takes the remaining steps of a replacement: moves the address and the replicas of `old` to
+    /// `new`, and removes `old`. Fails with a retryable error while replicas are still moving.
     async fn take_over(&self, old: NodeId, new: NodeId, address: &str) -> Result<(), Error> {
         let replica = self.context().map_replica();
         let members = replica.members().await?;
         if !address.is_empty() && members.address(new) != Some(address) {
-            // The reconciler adds the new host to group 0, and may be changing the membership now.
+            // A background task adds the new host to the map's group, and may be changing the
+            // membership now.
             let retry = |error: quorate_consensus_api::Error| {
                 Error::unavailable(format!(
                     "host {new} has no address yet: {}",
@@ -109,7 +113,7 @@ impl<S: Partition> Partitions<S> {
                 ))
             };
             if members.address(old) == Some(address) {
-                // The reconciler adds the draining host again, without its address.
+                // That task adds the draining host again, without its address.
                 replica.remove(old).await.map_err(retry)?;
             }
             replica.set_address(new, address).await.map_err(retry)?;
@@ -148,7 +152,7 @@ impl<S: Partition> Partitions<S> {
         let others: Vec<NodeId> = others.into_iter().filter(|host| *host != new).collect();
         let responding = self
             .context()
-            .hosts_where(&others, GroupId::ZERO, |_| true)
+            .hosts_where(&others, MAP_GROUP, |_| true)
             .await;
         let can_settle = |placement: &Placement| {
             placement
@@ -183,7 +187,7 @@ impl<S: Partition> Partitions<S> {
         let check = |group| async move {
             let outcome = match context.replica(group) {
                 Some(replica) => check_vote(&replica).await,
-                None if group == GroupId::ZERO => check_vote(&context.map_replica()).await,
+                None if group == MAP_GROUP => check_vote(&context.map_replica()).await,
                 None => Err("it does not run".to_owned()),
             };
             (group, outcome)

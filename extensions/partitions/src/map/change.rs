@@ -15,6 +15,7 @@ use crate::map::plan::Move;
 use crate::map::recovery::RecoveryStep;
 use crate::map::zones::Zones;
 use crate::map::{ALLOCATED_GROUPS_MAX, HostEntry, Map, MapEntry, Split};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 
 /// A command of the map. Add new variants at the end: logs store the variant indexes.
@@ -158,7 +159,7 @@ impl Map {
             .collect();
         let mut voters = Placement::new(layout.map_voters(), layout.map_voters(), self.epoch + 1);
         voters.stage = Stage::Serving;
-        self.groups.insert(GroupId::ZERO, voters);
+        self.groups.insert(MAP_GROUP, voters);
         for (span, hosts) in layout.spans().into_iter().zip(assignments) {
             let group = self.allocate_group(&hosts, &hosts)?;
             self.partitions.push(MapEntry {
@@ -184,7 +185,7 @@ impl Map {
         let moves: Vec<Move> = leaving
             .zip(joining)
             .map(|(from, to)| Move {
-                group: GroupId::ZERO,
+                group: MAP_GROUP,
                 from: *from,
                 to: *to,
             })

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
 use crate::map::placement::{Placement, Stage};
+use crate::map_group::MAP_GROUP;
 use crate::span::{Span, slot_of};
 
 /// Maximum number of group ids that the map allocates. Higher ids belong to the host.
@@ -229,7 +230,7 @@ impl Map {
 impl fmt::Display for Map {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}", self.epoch)?;
-        if let Some(voters) = self.placement(GroupId::ZERO) {
+        if let Some(voters) = self.placement(MAP_GROUP) {
             write!(f, ", decided {voters}")?;
         }
         for MapEntry { span, group, split } in &self.partitions {

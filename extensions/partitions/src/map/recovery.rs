@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::map::placement::{Placement, Stage};
 use crate::map::{Map, MapEntry};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::span::Span;
 
@@ -58,7 +59,7 @@ impl Map {
     /// Returns true while an [unsafe recovery](crate::Partitions::unsafe_recover) is in progress,
     /// or was interrupted.
     pub fn is_recovering(&self) -> bool {
-        self.stage(GroupId::ZERO) == Some(Stage::Recovering)
+        self.stage(MAP_GROUP) == Some(Stage::Recovering)
     }
 
     /// Returns the number of recoveries of the map. Every epoch of a generation is above all epochs
@@ -77,9 +78,7 @@ impl Map {
 
     pub(super) fn apply_recovery(&mut self, step: RecoveryStep) -> Result<bool, Error> {
         match step {
-            RecoveryStep::Begin => {
-                Ok(self.advance(GroupId::ZERO, Stage::Serving, Stage::Recovering))
-            }
+            RecoveryStep::Begin => Ok(self.advance(MAP_GROUP, Stage::Serving, Stage::Recovering)),
             _ if !self.is_recovering() => {
                 Err(Error::unavailable("another call has ended the recovery"))
             }
@@ -93,7 +92,7 @@ impl Map {
 
     fn freeze(&mut self, group: GroupId, survivors: &[NodeId]) -> bool {
         match self.groups.get_mut(&group) {
-            Some(placement) if group != GroupId::ZERO => {
+            Some(placement) if group != MAP_GROUP => {
                 placement.freeze(survivors, self.epoch + 1);
                 true
             }
@@ -167,13 +166,13 @@ impl Map {
             return Err(Error::unavailable("a partition is not rebuilt yet"));
         }
         self.groups
-            .retain(|group, _| *group == GroupId::ZERO || named.contains(group));
-        Ok(self.advance(GroupId::ZERO, Stage::Recovering, Stage::Serving))
+            .retain(|group, _| *group == MAP_GROUP || named.contains(group));
+        Ok(self.advance(MAP_GROUP, Stage::Recovering, Stage::Serving))
     }
 
     /// Returns the replication factor.
     fn copies(&self) -> usize {
-        let partitions = self.groups().filter(|(group, _)| *group != GroupId::ZERO);
+        let partitions = self.groups().filter(|(group, _)| *group != MAP_GROUP);
         partitions
             .map(|(_, placement)| placement.hosts().len())
             .max()
@@ -252,9 +251,7 @@ impl Map {
         map.check_group_ids(SKIPPED_GROUPS as usize)?;
         map.numbered += SKIPPED_GROUPS;
         // Group 0 keeps its number of voters. Only `first` bootstraps it, and the others join.
-        let old_voters = self
-            .placement(GroupId::ZERO)
-            .map_or(&[][..], Placement::hosts);
+        let old_voters = self.placement(MAP_GROUP).map_or(&[][..], Placement::hosts);
         let first = &live[..live.len().min(1)];
         let others = self
             .choose_hosts(usize::MAX, old_voters, live)
@@ -268,7 +265,7 @@ impl Map {
             .collect();
         let mut voters = Placement::new(&voters, first, epoch);
         voters.stage = Stage::Recovering;
-        map.groups.insert(GroupId::ZERO, voters);
+        map.groups.insert(MAP_GROUP, voters);
         Ok(map)
     }
 }

@@ -8,13 +8,14 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
-use quorate_consensus_api::{GroupId, Time};
+use quorate_consensus_api::Time;
 use quorate_node::HealthCheckGuard;
 
 use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
+use crate::map_group::MAP_GROUP;
 use crate::planner::decide;
 use crate::planner::decision::{Action, Decisions};
 use crate::planner::history::{History, Subject};
@@ -45,7 +46,7 @@ pub(crate) async fn run(router: Arc<Router>) {
         }
         round_at = context.after(config.interval);
         apply_lag.check(context);
-        if context.leads(GroupId::ZERO) {
+        if context.leads(MAP_GROUP) {
             let new = || Driver {
                 history: History::default(),
                 status: PlannerReport::new(context.id),
@@ -105,7 +106,7 @@ impl Driver {
                 .current_map()
                 .await
                 .is_ok_and(|current| current.epoch() == map.epoch());
-            if !is_current || !context.leads(GroupId::ZERO) {
+            if !is_current || !context.leads(MAP_GROUP) {
                 self.status
                     .waits
                     .push("the map has changed during the round, which is repeated".to_owned());

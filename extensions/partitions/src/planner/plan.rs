@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::map::Map;
 use crate::map::plan::Move;
+use crate::map_group::MAP_GROUP;
 use crate::planner::cluster::Cluster;
 use crate::planner::decision::{Decisions, Wait};
 use crate::planner::replicas::{Draft, Scope};
@@ -67,7 +68,7 @@ impl Plan {
                     .zip(targets)
                     .map(|(from, to)| Move { group, from, to }),
             );
-            if group != GroupId::ZERO {
+            if group != MAP_GROUP {
                 for host in before {
                     let (count_before, _) = counts.entry(*host).or_default();
                     *count_before += 1;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::key::Key;
+use crate::map_group::MAP_GROUP;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 
@@ -25,7 +26,7 @@ impl Procedure for TakeLeadership {
         if context.leads(group) {
             return Ok(());
         }
-        if group == GroupId::ZERO {
+        if group == MAP_GROUP {
             return Ok(context
                 .map_replica()
                 .transfer_leadership(Some(context.id))

@@ -11,6 +11,7 @@ use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::planner::cluster::Cluster;
 use crate::planner::decision::{Action, Decisions, Wait};
@@ -159,11 +160,7 @@ impl<'a> Draft<'a> {
     /// heaviest replica first. Returns true if a further pass may find more moves.
     fn balance_once(&mut self, tolerance: u128) -> bool {
         let mut replicas = BTreeMap::<NodeId, Vec<(u128, Reverse<GroupId>)>>::new();
-        for (group, hosts) in self
-            .hosts
-            .iter()
-            .filter(|(group, _)| **group != GroupId::ZERO)
-        {
+        for (group, hosts) in self.hosts.iter().filter(|(group, _)| **group != MAP_GROUP) {
             let replica = (self.weight(*group), Reverse(*group));
             for host in hosts {
                 replicas.entry(*host).or_default().push(replica);
@@ -351,10 +348,6 @@ impl<'a> Draft<'a> {
             .bytes(group)
             .unwrap_or_default()
             .max(WEIGHT_BYTES_MIN);
-        if group == GroupId::ZERO {
-            0
-        } else {
-            bytes.into()
-        }
+        if group == MAP_GROUP { 0 } else { bytes.into() }
     }
 }

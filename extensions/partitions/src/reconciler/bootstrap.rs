@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
+use crate::map_group::MAP_GROUP;
 use crate::reconciler::take_step;
 use crate::shard::transfer::ShardStep;
 
@@ -86,7 +87,7 @@ async fn check_hosts_reachable(
     map: &Map,
     hosts: &[NodeId],
 ) -> Result<(), Error> {
-    let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+    let reachable = context.hosts_where(hosts, MAP_GROUP, |_| true).await;
     match hosts
         .iter()
         .find(|host| !reachable.contains(host) && !map.is_draining(**host))

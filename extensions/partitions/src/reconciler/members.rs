@@ -11,6 +11,7 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::RECOVERY_VERSION;
 use crate::map::placement::Placement;
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::reconciler::take_step;
 use crate::rpc::message::Presence;
@@ -33,7 +34,7 @@ pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<Memb
         return Vec::new();
     };
     // Every host is a member of group 0, as a learner if not as a voter.
-    let wanted: Vec<NodeId> = if group == GroupId::ZERO {
+    let wanted: Vec<NodeId> = if group == MAP_GROUP {
         map.hosts().collect()
     } else {
         voters.to_vec()
@@ -87,7 +88,7 @@ pub(super) async fn reconcile(
         let members = replica.members().await?;
         // A new generation of the map must agree on its version before lost hosts become members,
         // because they would block the agreement.
-        if group == GroupId::ZERO
+        if group == MAP_GROUP
             && map.generation() > 0
             && members.members().count() == 1
             && replica.upgrade().agreed.machine < RECOVERY_VERSION
@@ -132,7 +133,7 @@ pub(super) async fn reconcile(
         // A lost host must be removable while the group still waits for the replacement of another
         // lost host.
         let has_left = |host: &&NodeId| {
-            if group == GroupId::ZERO {
+            if group == MAP_GROUP {
                 !members.is_voter(**host)
             } else {
                 !members.contains(**host)
@@ -204,7 +205,7 @@ async fn first_possible(
     let mut awaited = Vec::new();
     for &step in steps {
         let host = match step {
-            MemberStep::Add(_) if group == GroupId::ZERO => return Ok(step),
+            MemberStep::Add(_) if group == MAP_GROUP => return Ok(step),
             MemberStep::Add(host) | MemberStep::Promote(host) => host,
             MemberStep::Demote(_) | MemberStep::Remove(_) => return Ok(step),
         };
@@ -230,7 +231,7 @@ fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
         .placement(group)
         .is_some_and(|placement| presence.applied_epoch >= placement.epoch);
     knows_the_move |= mutated("reconciler/old-replica-promoted");
-    knows_the_move && (presence.runs || group == GroupId::ZERO)
+    knows_the_move && (presence.runs || group == MAP_GROUP)
 }
 
 /// Makes the membership change `step` through `replica`, whose membership is `members`.
@@ -243,7 +244,7 @@ async fn change(
 ) -> Result<(), Error> {
     match step {
         // All hosts are members of group 0, so only that group needs to distribute their addresses.
-        MemberStep::Add(host) if group == GroupId::ZERO => {
+        MemberStep::Add(host) if group == MAP_GROUP => {
             // The address of a draining host may belong to its replacement now.
             replica
                 .add_learner(
@@ -284,7 +285,7 @@ async fn report(
     members: &Membership,
     progress: Change,
 ) -> Result<(), Error> {
-    if group != GroupId::ZERO {
+    if group != MAP_GROUP {
         take_step(context, group, ShardStep::Mark).await?;
     }
     if replica.members().await?.has_same_members(members) {

@@ -27,11 +27,12 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::Stage;
+use crate::map_group::MAP_GROUP;
 use crate::routed::EncodedStep;
 use crate::router::Router;
 use crate::shard::request::step_bytes;
 use crate::shard::transfer::{Progress, ShardStep};
-use crate::timer::unless;
+use crate::timer::cancel_on;
 
 /// Interval at which the membership of each locally led group is compared with the map. A deposed
 /// leader may have made a stale change, or a member may have lost its log.
@@ -68,7 +69,7 @@ impl Job {
     /// Returns the group whose leader runs the job.
     const fn led_by(self) -> GroupId {
         match self {
-            Self::Rebootstrap(_) => GroupId::ZERO,
+            Self::Rebootstrap(_) => MAP_GROUP,
             Self::Bootstrap(group)
             | Self::Open(group)
             | Self::Split(group)
@@ -79,7 +80,7 @@ impl Job {
     const fn queue(self) -> Queue {
         match self {
             Self::Split(_) => Queue::Splits,
-            Self::Members(group) if group.0 != GroupId::ZERO.0 => Queue::Moves,
+            Self::Members(group) if group.0 != MAP_GROUP.0 => Queue::Moves,
             _ => Queue::Small,
         }
     }
@@ -116,8 +117,8 @@ impl Job {
             Self::Rebootstrap(group) => bootstrap::replace(context, group).await,
             Self::Open(group) => bootstrap::open(context, group).await,
             Self::Split(group) => split::run(&router, group).await,
-            Self::Members(GroupId::ZERO) => {
-                members::reconcile(context, GroupId::ZERO, &context.map_replica().erased()).await
+            Self::Members(MAP_GROUP) => {
+                members::reconcile(context, MAP_GROUP, &context.map_replica().erased()).await
             }
             Self::Members(group) => {
                 let replica = context
@@ -189,7 +190,7 @@ impl Reconciler {
             let newer = context.map_where(poll_at, |newer| {
                 newer.epoch() > map.epoch() || context.has_new_lost_logs()
             });
-            let ended = unless(self.collect_finished_jobs(), newer)
+            let ended = cancel_on(self.collect_finished_jobs(), newer)
                 .await
                 .transpose()?
                 .is_none();
@@ -197,7 +198,7 @@ impl Reconciler {
             is_outdated = ended
                 || context.has_new_lost_logs()
                 || latest.epoch() > map.epoch()
-                || self.pending_jobs.contains_key(&Job::Members(GroupId::ZERO));
+                || self.pending_jobs.contains_key(&Job::Members(MAP_GROUP));
             map = latest;
         }
     }
@@ -222,7 +223,7 @@ impl Reconciler {
             .filter(|(_, placement)| placement.stage != Stage::Bootstrapping)
         {
             let status = match group {
-                GroupId::ZERO => Some(context.map_replica().status()),
+                MAP_GROUP => Some(context.map_replica().status()),
                 _ if placement.is_settled() && is_suspect(group) && context.leads(group) => {
                     context.replica(group).map(|replica| replica.status())
                 }

@@ -11,6 +11,7 @@ use quorate_consensus_api::{GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use crate::map_group::MAP_GROUP;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::timer::sleep;
@@ -54,7 +55,7 @@ pub(crate) async fn report_lost_logs(router: Arc<Router>) {
             context.leader_of(group).is_none() && context.presence(group).lacks_log.is_some()
         };
         let local = map.groups().filter(|(group, placement)| {
-            *group == GroupId::ZERO || placement.has_replica_on(context.id)
+            *group == MAP_GROUP || placement.has_replica_on(context.id)
         });
         for (group, placement) in local
             .filter(|(group, _)| is_refused(*group))

@@ -17,6 +17,7 @@ use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::map::recovery::{Piece, RecoveryStep};
 use crate::map::{Map, MapEntry};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::recovery::plan::{MapRecovery, PartitionRecovery, RecoveryPlan, Survivor};
 use crate::recovery::procedures::ReplicaState;
@@ -220,9 +221,10 @@ impl<'a> SurvivingKeys<'a> {
 /// Returns the steps that freeze the lost groups of `map`.
 pub(super) fn freezes(map: &Map, inventory: &ReplicaInventory) -> Result<Vec<RecoveryStep>, Error> {
     let mut steps = Vec::new();
-    for (group, _) in map.groups().filter(|(group, placement)| {
-        *group != GroupId::ZERO && inventory.is_lost(*group, placement)
-    }) {
+    for (group, _) in map
+        .groups()
+        .filter(|(group, placement)| *group != MAP_GROUP && inventory.is_lost(*group, placement))
+    {
         inventory.check_readable(group)?;
         steps.push(RecoveryStep::Freeze {
             group,

@@ -1,7 +1,7 @@
 //! The planning and the execution of a recovery, on the operator's host.
 
 use futures::{StreamExt, stream};
-use quorate_consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::NodeId;
 use quorate_retry::RetrySafety;
 
 use crate::error::Error;
@@ -10,6 +10,7 @@ use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::map::recovery::RecoveryStep;
 use crate::map::{Map, MapEntry};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::recovery::analysis::{self, SurvivingKeys};
 use crate::recovery::plan::RecoveryPlan;
@@ -17,7 +18,7 @@ use crate::recovery::procedures::{BootstrapMap, CopyKeys};
 use crate::recovery::survey::{ReplicaInventory, newest_map};
 use crate::router::Router;
 use crate::shard::transfer::ShardStep;
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 /// Maximum number of changes of the map in flight.
 const CHANGES_MAX: usize = 64;
@@ -37,8 +38,8 @@ pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparat
     let map = newest_map(router, lost).await?;
     let inventory = ReplicaInventory::take(router, &map, lost, false).await?;
     let is_map_lost = map
-        .placement(GroupId::ZERO)
-        .is_some_and(|placement| inventory.is_lost(GroupId::ZERO, placement));
+        .placement(MAP_GROUP)
+        .is_some_and(|placement| inventory.is_lost(MAP_GROUP, placement));
     // The steps of a recovery need the agreement of all members of group 0 on a version, which a
     // lost host can no longer give.
     let blocks_agreement = !context.latest.has_recovery_steps()
@@ -46,7 +47,7 @@ pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparat
         && !analysis::freezes(&map, &inventory)?.is_empty();
     let mut first_map = None;
     if is_map_lost || (blocks_agreement && map.generation() == 0) {
-        inventory.check_readable(GroupId::ZERO)?;
+        inventory.check_readable(MAP_GROUP)?;
         let members = context.map_replica().status().membership;
         first_map =
             Some(map.next_generation(&inventory.live, &inventory.all_holders(), &members)?);
@@ -268,14 +269,14 @@ impl Recovery<'_> {
     async fn copy(&self, host: NodeId, request: CopyKeys) -> Result<(), Error> {
         let context = &*self.router.context;
         let silence = async {
-            while context.presence_at(host, GroupId::ZERO).await.is_some() {
+            while context.presence_at(host, MAP_GROUP).await.is_some() {
                 sleep(&*context.clock, context.config.probe_timeout).await;
             }
         };
         let copy = self
             .router
             .call(host, request, context.after(context.config.change_deadline));
-        unless(silence, copy)
+        cancel_on(silence, copy)
             .await
             .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
     }
@@ -284,7 +285,7 @@ impl Recovery<'_> {
 /// Fails unless the inventory shows the final keys of each frozen group, and the current keys of
 /// each other group.
 fn check_is_current(map: &Map, inventory: &ReplicaInventory) -> Result<(), Error> {
-    for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
+    for (group, placement) in map.groups().filter(|(group, _)| *group != MAP_GROUP) {
         let is_current = |host| {
             inventory
                 .states(group)

@@ -13,6 +13,7 @@ use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::machine::MapMachine;
 use crate::map::placement::Stage;
+use crate::map_group::MAP_GROUP;
 use crate::reconciler::split::copy_to;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
@@ -40,7 +41,7 @@ impl Procedure for FindResponding {
         let end = context.after(context.config.probe_timeout * SILENCE_TIMEOUTS);
         while !self.hosts.is_empty() && context.clock.now() < end {
             if let Some(host) = context
-                .hosts_where(&self.hosts, GroupId::ZERO, |_| true)
+                .hosts_where(&self.hosts, MAP_GROUP, |_| true)
                 .await
                 .first()
             {
@@ -121,7 +122,7 @@ impl Procedure for DescribeReplicas {
             .chain(failures.keys())
             .copied()
             .collect();
-        groups.push(GroupId::ZERO);
+        groups.push(MAP_GROUP);
         groups.retain(|group| *group >= self.first);
         groups.sort_unstable();
         groups.dedup();
@@ -132,7 +133,7 @@ impl Procedure for DescribeReplicas {
         let describe = |group| async move {
             let description = match context.replica(group) {
                 Some(replica) => describe_shard(context, map, &replica, is_linearizable).await,
-                None if group == GroupId::ZERO => describe_map(map, &context.map_replica()).await,
+                None if group == MAP_GROUP => describe_map(map, &context.map_replica()).await,
                 None => return Some((group, Err(failures.get(&group)?.clone()))),
             };
             Some((group, description.map_err(|error| error.to_string())))

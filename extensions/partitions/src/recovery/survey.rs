@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::placement::{Placement, Stage};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::recovery::procedures::{
     DescribeReplicas, Description, FindResponding, ReplicaState, SILENCE_TIMEOUTS,
@@ -128,7 +129,7 @@ impl ReplicaInventory {
         let live: Vec<NodeId> = map.hosts().filter(|host| !lost.contains(host)).collect();
         let describe = |host| async move {
             let mut replicas = Vec::new();
-            let mut next = Some(GroupId::ZERO);
+            let mut next = Some(MAP_GROUP);
             while let Some(first) = next {
                 let request = DescribeReplicas {
                     caller: context.id,
@@ -250,7 +251,7 @@ impl ReplicaInventory {
         let has_majority =
             |voters: &Vec<_>| 2 * voters.iter().filter(would_vote).count() > voters.len();
         // Voters of the map that have all lost their disks form a new cluster without a map.
-        (group != GroupId::ZERO || candidate.is_current)
+        (group != MAP_GROUP || candidate.is_current)
             && candidate
                 .electorates
                 .iter()

@@ -20,7 +20,7 @@ use crate::remote::config::RemoteConfig;
 use crate::remote::directory::{Directory, Target};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
 use crate::retry::{FailedAttempt, reason_of};
-use crate::timer::{sleep, sleep_until, unless};
+use crate::timer::{cancel_on, sleep, sleep_until};
 
 /// The backoff of a request, from its second failed attempt on. The first retry is immediate.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
@@ -236,7 +236,7 @@ impl Dispatcher {
                     .await;
             }
         };
-        unless(sleep_until(&*self.clock, deadline), fetch).await;
+        cancel_on(sleep_until(&*self.clock, deadline), fetch).await;
     }
 
     /// Sends `request` to `target`, and waits for the response until `deadline`.
@@ -247,7 +247,7 @@ impl Dispatcher {
         deadline: Time,
     ) -> Result<Response, FailedAttempt> {
         use quorate_consensus_api::Error as CallError;
-        let response = unless(
+        let response = cancel_on(
             sleep_until(&*self.clock, deadline),
             target.connection.call(request),
         )

@@ -4,13 +4,13 @@ use std::io;
 use std::sync::Arc;
 
 use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig};
-use quorate_consensus_api::GroupId;
 use quorate_node::internal::{Erased, NodeInternals};
 use tokio::net::{TcpListener, ToSocketAddrs};
 
 use crate::admin::service::AdminService;
 use crate::error::Error;
 use crate::handle::{AnyPartitions, Partitions};
+use crate::map_group::MAP_GROUP;
 use crate::map_replica::HealthCheck;
 use crate::partition::Partition;
 use crate::remote::policy::{AnyPolicy, ClientPolicy};
@@ -89,7 +89,7 @@ impl AnyPartitions {
         let map = self.clone();
         let shards = self.clone();
         listener.add_managed_groups(move |group| {
-            (group == GroupId::ZERO).then(|| map.context().map_replica())
+            (group == MAP_GROUP).then(|| map.context().map_replica())
         });
         listener.add_managed_groups(move |group| Some(shards.context().replica(group)?.erased()));
         listener.add_extension(AdminService(self.clone()));

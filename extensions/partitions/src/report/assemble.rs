@@ -9,6 +9,7 @@ use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::map::placement::{Placement, Stage};
 use crate::map::{Map, MapEntry};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::report::sample::{Page, ReplicaSample};
 use crate::report::{
@@ -38,7 +39,7 @@ pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Re
             });
         }
     }
-    let voters = samples.group(GroupId::ZERO);
+    let voters = samples.group(MAP_GROUP);
     let planner = voters
         .leader
         .and_then(|leader| samples.page(leader)?.planner.clone());

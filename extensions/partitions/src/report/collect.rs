@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use quorate_consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::NodeId;
 
 use crate::error::Error;
 use crate::map::Map;
+use crate::map_group::MAP_GROUP;
 use crate::report::assemble::{Responses, assemble};
 use crate::report::sample::{Page, Sample};
 use crate::report::{HostState, Report};
@@ -72,7 +73,7 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
     let context = &*router.context;
     // A probe uses the control lane, so an overloaded host responds too.
     context
-        .presence_at(host, GroupId::ZERO)
+        .presence_at(host, MAP_GROUP)
         .await
         .ok_or(HostState::Unreachable)?;
     let request_page = async |first| {
@@ -91,7 +92,7 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
         }
         Ok(page)
     };
-    let mut all = request_page(GroupId::ZERO).await?;
+    let mut all = request_page(MAP_GROUP).await?;
     while let Some(first) = all.next {
         if all.replicas.len() > REPLICAS_MAX {
             return Err(HostState::NoStatistics);

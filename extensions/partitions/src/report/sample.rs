@@ -17,11 +17,12 @@ use crate::context::HostContext;
 use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::impediment::Impediment;
+use crate::map_group::MAP_GROUP;
 use crate::report::ReplicaRole;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::statistics::{PlannerReport, Requests};
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 /// Maximum number of partition replicas in a page. A page has fewer if the frame size limit
 /// requires it.
@@ -175,9 +176,9 @@ impl Procedure for Sample {
             next,
             ..Page::default()
         };
-        if self.first == GroupId::ZERO {
+        if self.first == MAP_GROUP {
             page.replicas
-                .insert(0, sample(GroupId::ZERO, &context.map_replica().erased()));
+                .insert(0, sample(MAP_GROUP, &context.map_replica().erased()));
             page.zone = context.statistics.zones().get(&context.id).cloned();
             page.leader_rank = context
                 .statistics
@@ -186,7 +187,7 @@ impl Procedure for Sample {
                 .statistics
                 .planner()
                 .clone()
-                .filter(|_| context.leads(GroupId::ZERO));
+                .filter(|_| context.leads(MAP_GROUP));
         }
         page.shrink_to(context.rpc.frame_bytes_max().saturating_sub(HEADER_BYTES));
         let impediments = page.impediments();
@@ -249,7 +250,7 @@ async fn read_states(
         }
     });
     let reads: FuturesUnordered<_> = reads.collect();
-    unless(
+    cancel_on(
         sleep(&*context.clock, context.config.probe_timeout),
         reads.count(),
     )

@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use crate::error::Error;
 use crate::rpc::identity::{FrameAction, IdentityCheck, PREFIX_BYTES};
 use crate::rpc::message::{CallId, Head, Incarnation, Kind, Presence};
-use crate::timer::{sleep_until, unless};
+use crate::timer::{cancel_on, sleep_until};
 
 /// Time for which an unresponsive host is tried last, in multiples of `probe_timeout`.
 const SUSPECTED_FOR_TIMEOUTS: u32 = 10;
@@ -299,7 +299,7 @@ impl Rpc {
         loop {
             resend_after = backoff.after(resend_after);
             let again_at = deadline.min(self.clock.now() + resend_after);
-            match unless(sleep_until(&*self.clock, again_at), &mut response).await {
+            match cancel_on(sleep_until(&*self.clock, again_at), &mut response).await {
                 Some(Ok(response)) => return Ok(response),
                 None if again_at < deadline => _ = send(),
                 None | Some(Err(_)) => break,

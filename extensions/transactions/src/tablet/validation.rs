@@ -1,5 +1,5 @@
-//! The checks that a tablet applies to a prepare or a commit. Serializability depends only on these
-//! checks and on the locks.
+//! The checks that a [`Tablet`], the state machine of a partition, applies to a prepare or a commit
+//! of two-phase commit. Serializability depends only on these checks and on the locks.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub(super) enum Phase {
 
 impl Tablet {
     /// Checks that everything that the attempt has read is current, and that no lock, queue or
-    /// limit rejects the attempt.
+    /// limit rejects the attempt. A conflict with a lock names that lock.
     pub(super) fn validate(
         &self,
         phase: Phase,
@@ -72,7 +72,8 @@ impl Tablet {
         self.range_locks.conflicting_lock(attempt, key)
     }
 
-    /// Checks one key against its queue, its locks and its newest version.
+    /// Checks one key against its locks, its newest version, and its queue. Transactions queue for
+    /// a contended key, and `conditions.tickets` has this attempt's places in such queues.
     fn validate_access(
         &self,
         phase: Phase,
@@ -83,7 +84,7 @@ impl Tablet {
         if mutated("tablet/blind-write-ignores-locks") {
             let Some(_) = read else { return Ok(()) };
         }
-        // A read in the primary takes no lock, so it cannot delay the queue.
+        // A read that is validated at the commit takes no lock, so it cannot delay the queue.
         let mut is_out_of_turn = (write.is_some() || phase == Phase::Prepare)
             && self
                 .queues

@@ -1,4 +1,5 @@
-//! [`Restore`]: initializes the log of a new cluster's member with a past state of a history.
+//! [`Restore`]: initializes the log of a new cluster's member with a past state from a backup, an
+//! archive or a stopped node's directory.
 
 use std::io::{self, Write};
 
@@ -20,7 +21,7 @@ use crate::recovery::restore::unsafe_recovery::{NewCluster, cluster_name};
 use crate::start_checks::{check_members, refuse};
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
-/// The owner of a new log.
+/// The identity of a new log: its cluster, its node, its engine and its first membership.
 #[derive(Debug)]
 pub struct NewLog {
     pub(super) cluster: ClusterName,
@@ -65,11 +66,14 @@ impl NewLog {
     }
 }
 
-/// A restore whose base is open, and whose end is known. All methods block.
+/// A restore that is ready to run. All methods block.
 #[derive(Debug)]
 pub struct Restore<H> {
+    /// The source of the state and of the entries.
     history: H,
+    /// The snapshot or the initial state at which the replay of entries begins.
     base: Base,
+    /// The position at which the replay ends.
     end: End,
     new: NewLog,
 }
@@ -95,7 +99,7 @@ impl<H: History> Restore<H> {
         })
     }
 
-    /// Prepares the recovery of everything that a survivor holds.
+    /// Prepares the recovery of everything that a node holds whose cluster has lost its quorum.
     pub(super) fn of_survivor(mut history: H, new: NewLog) -> Result<Self, HistoryError> {
         Ok(Self {
             base: history.base(Until::End)?,
@@ -150,7 +154,7 @@ impl<H: History> Restore<H> {
         Ok(copy.finish()?)
     }
 
-    /// Writes the base and the entries as a deferred replay.
+    /// Writes the base and the entries for the node to replay at its first start.
     fn copy_to(&mut self, out: &mut dyn Write) -> Result<(), HistoryError> {
         let node = self.new.node;
         let not_copied = |error: io::Error| refuse(node, format!("it cannot be copied: {error}"));
