@@ -132,6 +132,7 @@ impl Launch {
             runtime.spawn(async move { _ = gossip.run().await }),
             // Executes splits and moves.
             runtime.spawn(async move { _ = reconciler.run().await }),
+            // Tells the other hosts of a group that this host has lost its log.
             runtime.spawn(report_lost_logs(router.clone())),
             // Balances leaders and replicas, while this host leads the map.
             runtime.spawn(planner::driver::run(router.clone())),

@@ -107,7 +107,7 @@ pub fn groups_in_bundle(bundle: &Frame) -> Result<Vec<(GroupId, usize)>, Message
     let mut groups = Vec::new();
     while !items.0.head.is_empty() {
         let item_offset = bundle.head.len() - items.0.head.len();
-        if let Item::Frame(group, _) = items.take()? {
+        if let Item::Frame(group, _) = items.take_item()? {
             groups.push((group, item_offset + size_of_val(&FRAME)));
         }
     }
@@ -123,7 +123,7 @@ impl Items {
         Self(bundle)
     }
 
-    fn take(&mut self) -> Result<Item, MessageError> {
+    fn take_item(&mut self) -> Result<Item, MessageError> {
         let from = &mut self.0.head;
         let kind = u8::take(from)?;
         if kind != FRAME && kind != LAST_FRAME {
@@ -150,7 +150,7 @@ impl Iterator for Items {
         if self.0.head.is_empty() {
             return None;
         }
-        let item = self.take();
+        let item = self.take_item();
         if item.is_err() {
             self.0.head.clear();
         }

@@ -36,7 +36,7 @@ pub struct Request {
 const IN_FLIGHT_MAX: usize = 3;
 
 impl SessionRequests {
-    /// Returns the requests with their request IDs. A request ID is also the number of the request's
+    /// Returns the requests with their IDs. An ID is also the number of the request's
     /// command.
     pub fn requests(&self) -> impl Iterator<Item = (u64, &Request)> {
         self.requests
@@ -51,7 +51,7 @@ impl SessionRequests {
             .all(|request| request.answer.is_some() || request.ended)
     }
 
-    /// Records a client's next request, and returns its request ID. Returns `None` if the client has
+    /// Records a client's next request, and returns its ID. Returns `None` if the client has
     /// too many requests in flight.
     pub(crate) fn begin(&mut self, client: u64) -> Option<u64> {
         let session = *self.clients.entry(client).or_default();

@@ -88,7 +88,7 @@ impl<E: Engine> Simulation<E> {
         member.running.is_some() && self.queue.now() >= member.paused_until
     }
 
-    /// Passes a request to a replica, without advancing the replica. A write has `padding_bytes` bytes.
+    /// Passes a request to a replica, without advancing the replica. Only a write is padded.
     pub(super) fn submit(
         &mut self,
         at: MemberPosition,
@@ -148,7 +148,7 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// Returns the encoded command `op`, with `padding_bytes` bytes.
+/// Returns the encoded command `op`, followed by padding.
 pub(super) fn command(op: OpId, padding_bytes: usize) -> Result<Bytes, Violation> {
     let mut command = BytesMut::new();
     let encoded = (op, vec![7_u8; padding_bytes]).encode(&mut command);

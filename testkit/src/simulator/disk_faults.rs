@@ -1,9 +1,6 @@
 //! Disk faults: I/O errors, full disks, corruption, rollback to an older copy, and replacement by
 //! an empty disk. A run loses at most a minority of the disks, because nothing is guaranteed beyond
 //! that.
-//!
-//! The *bootstrap* is the first start of a cluster, in which the initial members record each
-//! other's disks.
 
 use std::time::Duration;
 

@@ -168,7 +168,6 @@ impl<E: Engine> Simulation<E> {
             Fault::Garbage => {
                 let frame = garbage_frame(&mut rng, 40);
                 self.count("frames of random bytes");
-
                 return self.arrival(
                     chosen,
                     TransportEvent::Frame {
