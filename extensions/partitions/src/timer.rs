@@ -18,7 +18,7 @@ pub(crate) async fn sleep(clock: &dyn Clock, time: Duration) {
 
 /// Returns the output of `work`, or `None` if `end` completes first. If both are ready, `work`
 /// wins.
-pub(crate) async fn unless<T>(end: impl Future, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn cancel_on<T>(end: impl Future, work: impl Future<Output = T>) -> Option<T> {
     match select(pin!(work), pin!(end)).await {
         Either::Left((outcome, _)) => Some(outcome),
         Either::Right(_) => None,

@@ -417,7 +417,7 @@ impl<S: StateMachine> Writer<'_, S> {
         let mut sizes = (1..=ENTRY_COMMANDS_MAX).rev().cycle();
         while !commands.is_empty() {
             let (entry, rest) = commands.split_at(commands.len().min(sizes.next().unwrap_or(1)));
-            self.commands = self.commands + entry.len();
+            self.commands += entry.len();
             commands = rest;
             self.append_entry_of(
                 self.time(),

@@ -49,8 +49,8 @@ pub trait Disk: 'static {
     /// Injects a fault. Returns false if this disk does not support the fault.
     fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool;
 
-    /// Limits the free space to `bytes`, until [`cancel_faults`](Self::cancel_faults). Returns false
-    /// if this disk has no size, which is the default.
+    /// Limits the free space to `bytes`, until [`cancel_faults`](Self::cancel_faults). Returns
+    /// false if this disk has no size, which is the default.
     fn limit_free_space(&mut self, bytes: u64) -> bool {
         let _ = bytes;
         false

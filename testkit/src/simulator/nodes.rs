@@ -227,12 +227,8 @@ impl<E: Engine> Simulation<E> {
                 let mut replies = Vec::new();
                 let applied = running.applier.apply(&entry, |reply| {
                     match (tickets.next().flatten(), reply) {
-                        (Some(request_id), Reply::Answer(answer)) => {
-                            answers.push((request_id, answer))
-                        }
-                        (Some(request_id), Reply::Session(reply)) => {
-                            replies.push((request_id, reply))
-                        }
+                        (Some(id), Reply::Answer(answer)) => answers.push((id, answer)),
+                        (Some(id), Reply::Session(reply)) => replies.push((id, reply)),
                         (None, _) => {}
                     }
                 });
@@ -265,8 +261,8 @@ impl<E: Engine> Simulation<E> {
                     self.count("writes answered");
                     self.answer_workload(op);
                 }
-                for (request_id, reply) in replies {
-                    self.replied(request_id, reply)?;
+                for (id, reply) in replies {
+                    self.replied(id, reply)?;
                 }
             }
             Some(ApplyWork::Restore(mark)) => {
@@ -524,9 +520,7 @@ impl<E: Engine> Simulation<E> {
         let soon = Duration::from_micros(300);
         for action in out.actions.drain(..) {
             match action {
-                Action::AnswerAdmin(request_id, result) => {
-                    self.admin_request_ended(request_id, result)?
-                }
+                Action::AnswerAdmin(id, result) => self.admin_request_ended(id, result)?,
                 Action::Load(load) => {
                     let wait = self.disk_latency();
                     self.schedule_for_node(at, wait, NodeEvent::Load(load));
