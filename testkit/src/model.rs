@@ -1,8 +1,5 @@
 //! [`Model`]: a reference model of a log. It shares no code with the storages or with
 //! [`LogSummary`], which are compared with it.
-//!
-//! A snapshot's *mark* is its last index, with the term and the membership at that index. The
-//! *watermark* is a stored hint of the commit index.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -54,7 +51,8 @@ impl Model {
             Op::Compact { upto, .. } if *upto <= self.compacted => {}
             Op::Compact { upto, generation } => {
                 self.entries = self.entries.split_off(&upto.next());
-                (self.compacted, self.compacted_generation) = (*upto, *generation);
+                self.compacted = *upto;
+                self.compacted_generation = *generation;
             }
             Op::SnapshotMark(mark) => self.snapshot = Some(mark.clone()),
             Op::Watermark(index) => self.watermark = self.watermark.max(*index),

@@ -1,8 +1,4 @@
 //! Calls of exports and imports to any replica of a group, with retries.
-//!
-//! An *export* is an image that a host keeps while a backup reads it. An *import* loads a
-//! partition's state from a backup. The *map* is the replicated record of each partition's keys and
-//! hosts.
 
 use std::sync::Arc;
 
@@ -16,7 +12,7 @@ use crate::map::Map;
 use crate::retry::{FailedAttempt, failure_kind};
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 impl Router {
     /// Runs `attempt` with the newest map, and again after each temporary failure, until
@@ -70,7 +66,7 @@ impl Router {
             let outcome = if host == context.id {
                 Some(call.await)
             } else {
-                unless(self.wait_until_unreachable(host, group), call).await
+                cancel_on(self.wait_until_unreachable(host, group), call).await
             };
             let silent = || {
                 let error = Error::unavailable(format!("host {host} does not respond"));

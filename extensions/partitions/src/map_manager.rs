@@ -1,13 +1,9 @@
 //! [`MapManager`]: runs this host's replica of the map, and replaces the replica after a recovery
 //! of the map.
 //!
-//! Each recovery begins a new *generation* of the map: a new cluster in group 0, with a new log on
+//! Each recovery begins a new generation of the map: a new cluster in group 0, with a new log on
 //! every host. The replicas of two generations refuse each other by their cluster IDs. The IDs have
 //! the same [`Lineage`], by which the hosts recognize each other.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. The *epoch* of the map
-//! rises with each change. A *lineage* is the part of the cluster ID that a recovery of the map
-//! keeps.
 
 use std::future::pending;
 use std::pin::pin;
@@ -26,8 +22,9 @@ use crate::map::change::Change;
 use crate::map::layout::Layout;
 use crate::map::machine::{LatestMap, MapMachine, RECOVERY_VERSION, VERSION};
 use crate::map::zones::Zones;
+use crate::map_group::MAP_GROUP;
 use crate::rpc::identity::IdentityCheck;
-use crate::timer::{sleep, unless};
+use crate::timer::{cancel_on, sleep};
 
 /// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map
 /// allocates no such number.
@@ -157,7 +154,11 @@ impl MapManager {
                 let (first, _) = select(pin!(outdated), pin!(misjoined)).await.factor_first();
                 first
             };
-            let needed = unless(replica.run_until(pending::<()>()), unless(upkeep, needed)).await;
+            let needed = cancel_on(
+                replica.run_until(pending::<()>()),
+                cancel_on(upkeep, needed),
+            )
+            .await;
             let Some(Some(needed)) = needed else {
                 // The replica has stopped, or its upkeep has failed.
                 return Err(Error::Stopped);
@@ -354,7 +355,7 @@ pub const fn is_log_of_recovered_map(group: GroupId) -> bool {
 /// Returns the group number under which the host stores the log of `generation`.
 const fn log_of(generation: u32) -> GroupId {
     if generation == 0 {
-        GroupId::ZERO
+        MAP_GROUP
     } else {
         GroupId(LOG_BASE + generation)
     }

@@ -3,10 +3,6 @@
 //!
 //! With bundles, any transport can carry groups, and many small messages cost a single frame. The
 //! frames of group 0 are not bundled.
-//!
-//! A *host* is a process that runs replicas of many consensus *groups*. A *quiescent* group is
-//! idle, and sends no heartbeats. A *quiescence record* is a leader's announcement that its group
-//! is quiescent.
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Flag, Variants};
@@ -65,7 +61,8 @@ pub(crate) enum Item {
     Signal(Signal),
 }
 
-pub(crate) fn is_bundle(frame: &Frame) -> bool {
+/// Returns whether `frame` is a bundle, and not a frame of group 0.
+pub fn is_bundle(frame: &Frame) -> bool {
     frame.head.first() == Some(&KIND)
 }
 
@@ -100,6 +97,23 @@ pub(crate) fn put_signal(signal: &Signal, out: &mut BytesMut) {
     signal.put(out);
 }
 
+/// Returns the group of each frame in `bundle`, with the offset of the group's ID in the bundle's
+/// head. A simulated network uses them to drop the frames of single groups.
+///
+/// # Errors
+/// If an item is invalid.
+pub fn groups_in_bundle(bundle: &Frame) -> Result<Vec<(GroupId, usize)>, MessageError> {
+    let mut items = Items::of(bundle.clone());
+    let mut groups = Vec::new();
+    while !items.0.head.is_empty() {
+        let item_offset = bundle.head.len() - items.0.head.len();
+        if let Item::Frame(group, _) = items.take_item()? {
+            groups.push((group, item_offset + size_of_val(&FRAME)));
+        }
+    }
+    Ok(groups)
+}
+
 /// An iterator over the items of a bundle. It ends after the first error.
 pub(crate) struct Items(Frame);
 
@@ -109,7 +123,7 @@ impl Items {
         Self(bundle)
     }
 
-    fn take(&mut self) -> Result<Item, MessageError> {
+    fn take_item(&mut self) -> Result<Item, MessageError> {
         let from = &mut self.0.head;
         let kind = u8::take(from)?;
         if kind != FRAME && kind != LAST_FRAME {
@@ -136,7 +150,7 @@ impl Iterator for Items {
         if self.0.head.is_empty() {
             return None;
         }
-        let item = self.take();
+        let item = self.take_item();
         if item.is_err() {
             self.0.head.clear();
         }

@@ -14,9 +14,6 @@
 //! A snapshot that does not fit is refused or abandoned before it fills the disk, unless the log is
 //! full already. Recycled segment files are deleted to make space for a snapshot, because the log
 //! can only be compacted after a snapshot.
-//!
-//! A snapshot's *mark* is the index, term and membership of the last entry that it covers. A
-//! *store* is a node's disk, identified by a random ID.
 
 mod block_guard;
 mod directory;
@@ -442,6 +439,7 @@ impl<T: Send + Sync + 'static> Drop for DropOnIoThread<T> {
     }
 }
 
+/// The writer of a new snapshot file.
 struct FileSnapshotWriter {
     unfinished: DropOnIoThread<Mutex<UnfinishedSnapshot>>,
     len: u64,
@@ -575,6 +573,7 @@ impl GuardedFile {
     }
 }
 
+/// The reader of a snapshot file.
 struct FileSnapshotReader {
     file: DropOnIoThread<GuardedFile>,
 }

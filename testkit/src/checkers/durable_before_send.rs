@@ -1,15 +1,12 @@
 //! Durable before send: no member counts a peer's entry or vote that is not on the peer's disk. The
 //! checker verifies that a leader's round is on the disks of a quorum, and that each peer's match
 //! index is on that peer's disk.
-//!
-//! A *round* is the number of a term or a ballot. A log with *holes* may lack entries below its
-//! last entry, as in Paxos.
 
 use quorate_consensus_api::{Engine, PeerProgress, Role};
 
 use super::memberships::Memberships;
 use super::{Checked, require};
-use crate::cluster::{Member, Violation};
+use crate::cluster::{Member, MemberPosition, Violation};
 
 /// The name that selects this checker, as listed in the public `CHECKERS`.
 pub(super) const NAME: &str = "speech";
@@ -19,7 +16,7 @@ pub(super) const NAME: &str = "speech";
 pub(super) fn stepped<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],
-    at: usize,
+    at: MemberPosition,
     began_to_lead: bool,
 ) -> Result<u64, Violation> {
     let Some(engine) = members[at].engine() else {
@@ -49,7 +46,7 @@ pub(super) fn stepped<E: Engine>(
 fn votes_are_durable<E: Engine>(
     memberships: &Memberships,
     members: &[Member<E>],
-    at: usize,
+    at: MemberPosition,
 ) -> Checked {
     let Some(status) = members[at].engine().map(Engine::standing) else {
         return Ok(());
@@ -87,7 +84,7 @@ fn votes_are_durable<E: Engine>(
 
 fn acknowledged_is_durable<E: Engine>(
     members: &[Member<E>],
-    at: usize,
+    at: MemberPosition,
     progress: PeerProgress,
 ) -> Checked {
     let Some(peer) = members.iter().find(|member| member.id == progress.peer) else {

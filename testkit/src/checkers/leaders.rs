@@ -1,7 +1,5 @@
 //! Election safety: at most one leader per term. (Raft paper, figure 3; in Paxos, each ballot has
 //! one owner.)
-//!
-//! A *generation* is a term or a ballot: a *round* number and a node.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +32,8 @@ impl Leaders {
         let mut first = generation;
         let mut last = generation;
         if by_round {
-            (first.node, last.node) = (NodeId(0), NodeId(u64::MAX));
+            first.node = NodeId(0);
+            last.node = NodeId(u64::MAX);
         }
         match self
             .by_generation

@@ -1,9 +1,6 @@
 //! Log matching: an index and a generation identify one entry on all disks. In logs without holes,
 //! they also identify the preceding entry. (Raft paper, figure 3. In Paxos, a ballot proposes one
 //! value per slot.)
-//!
-//! A *generation* is a term or a ballot. A log with *holes* may lack entries below its last entry,
-//! as in Paxos.
 
 use std::collections::BTreeMap;
 
@@ -91,7 +88,8 @@ mod tests {
                 LogTime::ZERO,
                 body,
             );
-            (entry.index, entry.generation) = (Index(*index), Generation::new(*round, NodeId(1)));
+            entry.index = Index(*index);
+            entry.generation = Generation::new(*round, NodeId(1));
             let mut batch = Batch::new();
             batch.push(Op::Put(entry));
             image.write(batch);

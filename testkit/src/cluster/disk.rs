@@ -4,9 +4,6 @@
 //! By default a disk is a model that loses only unacknowledged writes. With a [`Medium`], the
 //! writes also go to a real log storage, which is compared with the model at every start. The log
 //! must contain all acknowledged batches, followed by a prefix of the interrupted batches.
-//!
-//! A *lazy* batch holds only hints, and needs no sync. A snapshot's *mark* is its last index, with
-//! the term and the membership at that index.
 
 use std::fmt;
 use std::ops::Range;
@@ -103,7 +100,9 @@ impl Disk {
                 "the snapshot at {expected:?} was finished; found: {found:?}"
             )));
         }
-        (self.writes.durable, self.snapshot, self.damaged) = (found, opened.snapshot, None);
+        self.writes.durable = found;
+        self.snapshot = opened.snapshot;
+        self.damaged = None;
         Ok(Recovered {
             is_substitute: self.is_substitute,
             ..opened.recovered

@@ -1,8 +1,5 @@
 //! [`Member`]: one simulated node, with a real replica and a real applier on a simulated disk and
 //! clock.
-//!
-//! A *replica* is a node's logic without its I/O, and the *applier* applies committed entries to
-//! the state machine. *Log time* is the timestamp of an entry, which is equal on all nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,8 +16,12 @@ use super::limits::Limits;
 use super::machine::Ledger;
 use super::split_snapshot;
 use crate::Random;
+use crate::kernel::image::Fingerprint;
 
-/// The number of a client's operation. It is also the ticket of the proposal or read.
+/// A node's position in the simulation's list of members, from 0.
+pub(crate) type MemberPosition = usize;
+
+/// The number of a client's operation. The replica returns it with the result.
 pub(crate) type OpId = u64;
 
 /// Interval at which a new version of the state machine is released.
@@ -43,7 +44,7 @@ pub struct Member<E: Engine> {
     /// End of the current pause.
     pub(crate) paused_until: Time,
     /// Whether the node is permanently down: its disk is corrupt, or it was removed and shut down.
-    pub(crate) lost: bool,
+    pub(crate) is_down_permanently: bool,
     /// Whether the node's disk was replaced by an empty disk.
     pub(crate) wiped: bool,
     /// Whether other members have rejected the node's disk.
@@ -107,7 +108,7 @@ impl<E: Engine> Member<E> {
             disk,
             limits: Limits::default(),
             paused_until: Time::ZERO,
-            lost: false,
+            is_down_permanently: false,
             wiped: false,
             refused: false,
             wall_offset_ms,
@@ -126,13 +127,13 @@ impl<E: Engine> Member<E> {
     }
 
     /// Returns whether the entry is durable on this node's disk, in the log or in a snapshot.
-    pub(crate) fn holds(&self, index: Index, fingerprint: (u32, u64)) -> bool {
+    pub(crate) fn holds(&self, index: Index, fingerprint: Fingerprint) -> bool {
         self.disk.image().covers(index, fingerprint)
     }
 
     /// Returns whether the entry is durable on this node's disk, or was durable on the disk that it
     /// lost.
-    pub(crate) fn has_held(&self, index: Index, fingerprint: (u32, u64)) -> bool {
+    pub(crate) fn has_held(&self, index: Index, fingerprint: Fingerprint) -> bool {
         self.disk
             .images()
             .any(|image| image.covers(index, fingerprint))

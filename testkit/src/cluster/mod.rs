@@ -21,13 +21,13 @@ pub(crate) use limits::Limits;
 pub use machine::{KEYS, Ledger};
 pub use medium::Medium;
 pub use member::Member;
-pub(crate) use member::{ClockError, OpId, Running};
+pub(crate) use member::{ClockError, MemberPosition, OpId, Running};
 pub(crate) use sessions::IN_SESSION;
 pub use sessions::{Request as SessionRequest, SessionRequests};
 
 pub use crate::kernel::disk::DiskFault;
 pub use crate::kernel::image::Image;
-pub(crate) use crate::kernel::image::fingerprint;
+pub(crate) use crate::kernel::image::{Fingerprint, fingerprint};
 
 /// A violation of a property.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -6,8 +6,7 @@
 //! the process, but not a missing sync. The checks run in one thread, so they do not test guarantee
 //! 4 (Isolated).
 //!
-//! *Records* are the node's own data, such as the applied index, which the database stores beside
-//! the state. The *script* is the log of test entries.
+//! The *script* is the log of test entries.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -181,7 +180,8 @@ fn failed_transactions<D: DiskStateMachine>(
             last.time,
             vec![9, 0, 0, 0].into(),
         );
-        (damaged.index, damaged.generation) = (last.index.next(), last.generation);
+        damaged.index = last.index.next();
+        damaged.generation = last.generation;
         let mut replica = script.replica(subject, first)?;
         let before = script.replica(subject, first)?;
         require(

@@ -1,8 +1,5 @@
 //! [`Audited`]: a group storage with a model of each of its logs. A log is compared with its model
 //! whenever it is opened.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. A *store
-//! ID* is the random number that identifies a log, and so its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
@@ -161,7 +158,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
                 .state
                 .lock()
                 .findings
-                .count("ends amid batches of several groups");
+                .count("crashes while several groups write");
         }
         for group in self
             .storage
@@ -230,7 +227,7 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
                 .state
                 .lock()
                 .findings
-                .count("compactions that a storage asked for");
+                .count("compactions requested by a storage");
         }
         Ok(())
     }

@@ -1,7 +1,4 @@
 //! [`History`]: the commands that one group has applied, and the responses that its clients got.
-//!
-//! A *group* is one of several replicated logs in a process. The *ledger* is the simulated state
-//! machine, which records the position of each command.
 
 use std::collections::BTreeMap;
 
@@ -10,6 +7,9 @@ use quorate_consensus_api::{GroupId, NodeId};
 use super::property::Property;
 use crate::cluster::{KEYS, Ledger};
 use crate::linearizability::{self, Call};
+
+/// Number of lower bits of a command that hold its number. The upper bits hold its group.
+const NUMBER_BITS: u32 = 24;
 
 type Violations = Vec<(Property, String)>;
 
@@ -24,6 +24,7 @@ pub(super) enum Outcome {
     Applied { at: Position, answered: u64 },
 }
 
+/// The commands that a group has applied, and the responses that its clients have received.
 #[derive(Default)]
 pub(super) struct History {
     /// Each command, with the digest of the state after it, from the first replica that applied it.
@@ -36,13 +37,13 @@ pub(super) struct History {
 
 /// Returns the group that is encoded in the upper bits of a command.
 const fn group_of(command: u64) -> GroupId {
-    GroupId((command >> 24) as u32)
+    GroupId((command >> NUMBER_BITS) as u32)
 }
 
 impl History {
     /// Records the invocation of a write, and returns a unique command for it.
     pub(super) fn begin_write(&mut self, group: GroupId, invoked: u64) -> u64 {
-        let command = u64::from(group.0) << 24 | self.writes.len() as u64;
+        let command = u64::from(group.0) << NUMBER_BITS | self.writes.len() as u64;
         self.writes.insert(command, (invoked, Outcome::Unknown));
         command
     }

@@ -3,9 +3,6 @@
 //! Most are liveness properties: a bad condition must end within a number of election timeouts.
 //! Their timers restart whenever the group's faults change, and do not run while the faults allow
 //! no progress.
-//!
-//! A *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them. A
-//! *generation* is a term or a ballot: a *round* number and a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,6 +26,7 @@ const SETTLING_TIMEOUTS: u32 = 3;
 /// and a description.
 type Anomaly = (Property, Option<NodeId>, &'static str);
 
+/// The checker of a group's leadership and quiescence.
 pub(super) struct Leadership {
     capabilities: Capabilities,
     /// The longest election timeout.
@@ -75,7 +73,8 @@ impl Leadership {
     pub(super) fn check(&mut self, view: &View) -> Vec<(Property, String)> {
         let mut violations = self.check_leaders(view);
         if self.faults != view.faults {
-            (self.faults, self.faults_since) = (view.faults.clone(), view.now);
+            self.faults = view.faults.clone();
+            self.faults_since = view.now;
             self.clique = self.faults.clique();
             self.anomalies.clear();
             self.followers.clear();

@@ -1,8 +1,5 @@
 //! [`ClusterState`]: the operator's decisions and the checkers' observations. It survives every
 //! crash.
-//!
-//! A *group* is one of several replicated logs in a process, and that process is a *host*. *Host
-//! heartbeats* replace the heartbeats of idle groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,6 +14,7 @@ use crate::hosts::Findings;
 /// A violated property, and the observed state.
 pub(super) type Violation = (Property, String);
 
+/// The operator's decisions and the checkers' observations for all groups.
 #[derive(Default)]
 pub(super) struct ClusterState {
     /// Whether a replica may apply committed entries that its own log lacks.
@@ -61,7 +59,7 @@ pub(super) struct Placement {
 
 impl ClusterState {
     pub(super) fn new(plan: &Plan) -> Self {
-        let without_heartbeats = plan.restless.iter().copied().collect();
+        let without_heartbeats = plan.without_host_heartbeats.iter().copied().collect();
         let applies_ahead = plan.config.apply_ahead_bytes_max > 0;
         let findings = Findings::new(plan.watched_by);
         let mut state = Self {

@@ -1,7 +1,4 @@
 //! [`View`]: the state of one group at one moment, as seen by an observer of all machines.
-//!
-//! A *quiescent* group is idle and sends no heartbeats; *host heartbeats* replace them. A
-//! *generation* is a term or a ballot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -121,6 +118,7 @@ impl ActiveFaults {
     }
 }
 
+/// The state of all replicas of a group at one moment.
 #[derive(Default)]
 pub(super) struct View {
     pub(super) now: Duration,

@@ -1,6 +1,4 @@
 //! [`Fault`]: scripted and random faults of machines and of the network.
-//!
-//! The *recovery phase* is the last part of a run, in which no faults are injected.
 
 use std::time::Duration;
 
@@ -51,7 +49,7 @@ pub enum Fault {
     /// Some links are cut, in one direction or in both.
     Cut,
     /// A burst of network faults: frames are lost, delayed and duplicated.
-    Storm,
+    NetworkBurst,
     /// A read, a write or a sync fails.
     DiskError,
     /// A disk is full.
@@ -71,7 +69,7 @@ impl Fault {
         Self::Pause,
         Self::Partition,
         Self::Cut,
-        Self::Storm,
+        Self::NetworkBurst,
         Self::DiskError,
         Self::DiskFull,
         Self::DiskStall,
@@ -86,7 +84,7 @@ impl Fault {
         Self::Pause,
         Self::Partition,
         Self::Cut,
-        Self::Storm,
+        Self::NetworkBurst,
         Self::DiskStall,
     ];
 }
@@ -266,7 +264,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     pub fn stop_faults(&mut self) {
         self.log("faults stop");
         self.heal();
-        self.set_network_faults(self.setup.weather.clone());
+        self.set_network_faults(self.setup.network_faults.clone());
         self.sockets.lock().network.clear_bandwidths();
         for node in self.nodes() {
             self.crash_if_pending(node);
@@ -316,8 +314,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let mut rng = Random::new(self.rng.next());
         let machine = self.machine(node);
         let mut disk_state = machine.disk_state.lock();
-        (disk_state.had_fault, disk_state.faulty_until) =
-            (true, disk_state.faulty_until.max(until));
+        disk_state.had_fault = true;
+        disk_state.faulty_until = disk_state.faulty_until.max(until);
         machine.installation.inject(fault, &mut rng)
     }
 
@@ -366,11 +364,11 @@ fn until_when(until: Duration) -> String {
 /// Random faults. Each fault ends by itself, within
 /// [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
 impl<A: Clone + Send + 'static> Simulation<A> {
-    /// Runs for `duration`, and injects a fault of one of `kinds` every `gap` on average.
-    pub fn run_with_faults(&mut self, kinds: &[Fault], gap: Duration, duration: Duration) {
+    /// Runs for `duration`, and injects a fault of one of `kinds` every `interval` on average.
+    pub fn run_with_faults(&mut self, kinds: &[Fault], interval: Duration, duration: Duration) {
         let end = self.now().saturating_add(duration);
         while self.now() < end {
-            let wait = draw_interval(&mut self.rng, gap, Resolution::Nanos);
+            let wait = draw_interval(&mut self.rng, interval, Resolution::Nanos);
             self.run_for(wait.min(end.saturating_sub(self.now())));
             let fault = self.rng.pick(kinds);
             if let Some(fault) =
@@ -423,7 +421,7 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                 );
                 self.cut_until(&links, until);
             }
-            Fault::Storm => self.inject_network_burst(until),
+            Fault::NetworkBurst => self.inject_network_burst(until),
             Fault::DiskError => {
                 let error = self.rng.choose(DISK_ERRORS);
                 self.inject_disk_fault_until(node, error, until);

@@ -86,7 +86,7 @@ where
     }
 
     fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
-        self.disk.strike(fault, rng)
+        self.disk.inject(fault, rng)
     }
 
     fn limit_free_space(&mut self, bytes: u64) -> bool {
@@ -94,7 +94,7 @@ where
     }
 
     fn cancel_faults(&mut self) {
-        self.disk.calm();
+        self.disk.cancel_faults();
     }
 }
 
@@ -131,6 +131,7 @@ impl<A> Drop for Running<A> {
     }
 }
 
+/// A simulated *machine*: a disk, a wall clock, and at most one running process.
 pub(super) struct Machine<A> {
     pub(super) installation: Box<dyn Installation<A>>,
     pub(super) disk_state: Shared<DiskState>,

@@ -1,7 +1,6 @@
 //! The program of every process: a host that executes the operator's jobs.
 //!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion. A *job* is a
-//! deletion, a backup or a restore of the host's log.
+//! A *job* is a deletion, a backup or a restore of the host's log.
 
 use std::time::Duration;
 
@@ -127,7 +126,7 @@ impl<E: Engine> Service<E> {
             && cause == StopCause::from(Incompatibility::UnexpectedInitialState)
         {
             let mut world = self.world.lock();
-            world.findings.count("given states refused");
+            world.findings.count("initial states refused");
             world.placements.insert(
                 id,
                 Placement {

@@ -1,7 +1,5 @@
 //! [`World`]: the state that outlives the processes: the operator's jobs, the backups, the clients,
 //! and the checkers' records.
-//!
-//! An *incarnation* is one lifetime of the group, from its bootstrap to its deletion.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +15,7 @@ use crate::hosts::Findings;
 pub(super) const CLUSTER: &str = "incarnations";
 pub(super) const GROUP: GroupId = GroupId(7);
 
+/// The state of the scenario that outlives its processes.
 #[derive(Default)]
 pub(super) struct World {
     /// The hosts that should run a replica.

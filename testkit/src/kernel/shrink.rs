@@ -1,6 +1,4 @@
 //! [`Shrinker`]: a greedy search for a simpler plan that fails in the same way.
-//!
-//! A *plan* holds the seed and the other parameters of a run.
 
 /// Maximum number of bisection steps in one call of [`Shrinker::minimize`].
 const BISECTIONS_MAX: u32 = 12;
@@ -35,7 +33,8 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
         let Some(failure) = (self.reproduce)(&candidate) else {
             return false;
         };
-        (self.plan, self.failure) = (candidate, failure);
+        self.plan = candidate;
+        self.failure = failure;
         true
     }
 

@@ -1,7 +1,4 @@
 //! Steps an engine, executes its effects, and checks the invariants.
-//!
-//! A *generation* is a term or a ballot: a *round* number and a node. A log with *holes* may lack
-//! entries below its last entry, as in Paxos.
 
 use quorate_consensus_api::{
     After, Batch, Engine, Entry, Event, Generation, Index, NodeId, Op, Outgoing, Sent,
@@ -51,7 +48,7 @@ impl<E: Engine> Cluster<E> {
             .filter_map(|member| member.engine.as_ref())
             .collect();
         checks += E::check_cluster(&up);
-        self.laws += checks;
+        self.invariants_checked += checks;
         self.execute_effects(id, before.standing().commit);
         // No client will propose an entry that could carry the unsent commit index, so flush it
         // now.
@@ -83,14 +80,14 @@ impl<E: Engine> Cluster<E> {
         member
             .snapshots_needed
             .extend(effects.snapshots_needed.iter().map(|node| node.0));
-        member.given_up = member.given_up.max(effects.forgotten_below());
-        let settled = effects.aborted_below();
-        if settled > Generation::ZERO {
+        member.forgotten_below = member.forgotten_below.max(effects.forgotten_below());
+        let aborted_below = effects.aborted_below();
+        if aborted_below > Generation::ZERO {
             assert!(
                 !E::CAPABILITIES.holes,
                 "an engine with holes aborts no entry, because a later leader may adopt it"
             );
-            member.settled.push((settled, commit));
+            member.aborted_below.push((aborted_below, commit));
         }
         let restored = effects.restore.take();
         member.fatal = member.fatal.take().or(effects.fatal.take());
@@ -99,7 +96,8 @@ impl<E: Engine> Cluster<E> {
         if let Some(mark) = restored {
             let applied = mark.index;
             let member = self.member_mut(id);
-            (member.applied, member.restored) = (applied, Some(mark));
+            member.applied = applied;
+            member.restored = Some(mark);
             self.step(id, Event::Applied(applied));
         }
         for send in sends {

@@ -2,6 +2,7 @@
 //! requests, and abandon some requests. A new kind of operation is added here and to `History`.
 //! Clients with sessions are in `sessions`.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -11,8 +12,15 @@ use quorate_node::ReadLevel;
 use super::run::Checked;
 use super::{KEYS, SimEvent, Simulation, Violation};
 use crate::Random;
-use crate::cluster::{History, OpId, OperationKind as Operation, OperationResult as Outcome};
+use crate::cluster::{
+    History, MemberPosition, OpId, OperationKind as Operation, OperationResult as Outcome,
+};
+use crate::kernel::delay::Resolution;
 use crate::recording::{Event, Kind};
+
+/// Time between two requests of a client.
+const REQUEST_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_micros(100)..=Duration::from_millis(200);
 
 /// Number of requests in a pipeline.
 const PIPELINE: u64 = 6;
@@ -25,11 +33,9 @@ impl<E: Engine> Simulation<E> {
             self.schedule_at(soon, SimEvent::ClientRequest { client });
             return Ok(());
         }
-        let wait = self.rngs.client.between(100, 200_000);
-        self.queue.schedule_in(
-            Duration::from_micros(wait),
-            SimEvent::ClientRequest { client },
-        );
+        let wait = Resolution::Micros.uniform(&mut self.rngs.client, &REQUEST_INTERVAL);
+        self.queue
+            .schedule_in(wait, SimEvent::ClientRequest { client });
         let write = !self.rngs.client.one_in(3);
         let count = if self.rngs.client.one_in(4) {
             PIPELINE
@@ -43,8 +49,8 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn request(&mut self, write: bool, count: u64) -> Checked {
         let now = self.queue.now();
         let at = self.rngs.client.below(self.members.len() as u64) as usize;
-        let padding = self.rngs.client.below(300) as usize;
-        let gives_up = self
+        let padding_bytes = self.rngs.client.below(300) as usize;
+        let timeout_us = self
             .rngs
             .client
             .one_in(10)
@@ -63,8 +69,8 @@ impl<E: Engine> Simulation<E> {
                     &self.history,
                 )
             };
-            let op = self.submit(at, kind, padding)?;
-            given_up = gives_up.map(|wait| (op, wait));
+            let op = self.submit(at, kind, padding_bytes)?;
+            given_up = timeout_us.map(|wait| (op, wait));
         }
         let what = if write { "writes" } else { "reads" };
         self.journal.line(now, || {
@@ -77,17 +83,17 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Returns whether a node is running, and not paused.
-    pub(super) fn takes_requests(&self, at: usize) -> bool {
+    pub(super) fn takes_requests(&self, at: MemberPosition) -> bool {
         let member = &self.members[at];
         member.running.is_some() && self.queue.now() >= member.paused_until
     }
 
-    /// Passes a request to a replica, without advancing the replica. A write has `padding` bytes.
+    /// Passes a request to a replica, without advancing the replica. Only a write is padded.
     pub(super) fn submit(
         &mut self,
-        at: usize,
+        at: MemberPosition,
         kind: Operation,
-        padding: usize,
+        padding_bytes: usize,
     ) -> Result<OpId, Violation> {
         let now = self.queue.now();
         let member = &mut self.members[at];
@@ -98,12 +104,14 @@ impl<E: Engine> Simulation<E> {
             Event::when(now, Kind::Request)
                 .on(receiver.0)
                 .numbered(op)
-                .saying(describe_request(op, kind))
+                .with_text(describe_request(op, kind))
         });
         if let Some(running) = &mut member.running {
             match kind {
                 Operation::Read { level, .. } => running.replica.read_at(local, level, op),
-                Operation::Write => running.replica.propose(local, command(op, padding)?, op),
+                Operation::Write => running
+                    .replica
+                    .propose(local, command(op, padding_bytes)?, op),
             }
         }
         Ok(op)
@@ -113,7 +121,7 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn give_up(&mut self, op: OpId) {
         if self.history.is_open(op) {
             self.history.end(op, self.queue.now(), Outcome::Unknown);
-            self.count("requests given up");
+            self.count("requests abandoned by their client");
         }
     }
 
@@ -134,16 +142,16 @@ impl<E: Engine> Simulation<E> {
         if let Some(workload) = &mut self.workload {
             workload.fail(now, op);
         } else if !self.is_recovering() && self.rngs.client.one_in(3) {
-            self.count("requests asked again");
+            self.count("requests retried");
             self.schedule_at(now + Duration::from_millis(5), SimEvent::Retry { write });
         }
     }
 }
 
-/// Returns the encoded command `op`, with `padding` bytes.
-pub(super) fn command(op: OpId, padding: usize) -> Result<Bytes, Violation> {
+/// Returns the encoded command `op`, followed by padding.
+pub(super) fn command(op: OpId, padding_bytes: usize) -> Result<Bytes, Violation> {
     let mut command = BytesMut::new();
-    let encoded = (op, vec![7_u8; padding]).encode(&mut command);
+    let encoded = (op, vec![7_u8; padding_bytes]).encode(&mut command);
     encoded.map_err(|error| Violation {
         property: "commands encode",
         what: error.0,

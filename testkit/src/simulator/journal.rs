@@ -1,7 +1,5 @@
 //! Journal entries for the events of a replica: role changes, commits, writes, snapshots and
 //! responses.
-//!
-//! The *journal* is the text log of a run. A *generation* is a term or a ballot.
 
 use quorate_consensus_api::{Batch, EngineStatus, Index, NodeId, Op, Time, WriteSeq};
 
@@ -47,8 +45,8 @@ impl Journal {
             let text = format!("{leader}; its log ends at {}", status.last);
             Event::when(now, Kind::Role)
                 .on(node)
-                .standing(status)
-                .saying(text)
+                .with_status(status)
+                .with_text(text)
         });
     }
 
@@ -64,7 +62,7 @@ impl Journal {
             Event::when(now, Kind::Answer)
                 .on(node)
                 .numbered(op)
-                .saying(what())
+                .with_text(what())
         });
     }
 
@@ -74,7 +72,7 @@ impl Journal {
             Event::when(now, Kind::Snapshot)
                 .on(node)
                 .about(upto.0, upto.0)
-                .saying(what)
+                .with_text(what)
         });
     }
 
@@ -108,7 +106,7 @@ impl Journal {
                     Op::Watermark(_) => {}
                 }
             }
-            event.saying(parts.join("; "))
+            event.with_text(parts.join("; "))
         });
     }
 }

@@ -1,8 +1,5 @@
 //! The nemesis: injects crashes, partitions, pauses, and faults of clocks, connections and disks. A
 //! new kind of fault needs a variant of [`Fault`], a rate in `Faults`, and a mark in `coverage`.
-//!
-//! A parameter `at` is a node's position in `members`. A *coverage mark* is a named counter of one
-//! kind of event.
 
 use std::time::Duration;
 
@@ -11,11 +8,23 @@ use quorate_consensus_api::{Engine, Frame, NodeId, StorageError, Time, Transport
 
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation, disk_faults, position};
-use crate::cluster::StartFailure;
+use crate::cluster::{MemberPosition, StartFailure};
 use crate::kernel::delay::Resolution;
 use crate::kernel::partition;
 use crate::kernel::schedule::draw_interval;
 use crate::recording::Kind;
+
+/// The lowest node id of unknown peers.
+const UNKNOWN_PEER_ID_MIN: u64 = 1000;
+
+/// Maximum time for which a connection stays broken.
+const RECONNECT_DELAY_MAX: Duration = Duration::from_millis(50);
+
+/// Maximum time until a node learns that a peer is down.
+const DOWN_REPORT_DELAY_MAX: Duration = Duration::from_millis(60);
+
+/// Maximum downtime of a node that has stopped on a disk error.
+const RESTART_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug)]
@@ -76,8 +85,8 @@ impl<E: Engine> Simulation<E> {
             Fault::EarlyCrash | Fault::Flap => 0,
             Fault::Pause => self.faults.pause_every_ms,
             Fault::Break => self.faults.network.break_every_ms,
-            Fault::Garbage => self.faults.network.nonsense_every_ms,
-            Fault::UnknownPeer => self.faults.network.stranger_every_ms,
+            Fault::Garbage => self.faults.network.garbage_every_ms,
+            Fault::UnknownPeer => self.faults.network.unknown_peer_every_ms,
             Fault::Jump => self.faults.wall_jump_every_ms,
             Fault::DiskError => self.faults.disk_error_every_ms,
             Fault::DiskDamage => self.faults.disk_damage_every_ms,
@@ -131,6 +140,7 @@ impl<E: Engine> Simulation<E> {
                     .log(self.queue.now(), Kind::Partition, None, what);
                 let duration =
                     Duration::from_micros(rng.below(self.faults.partition_max_ms * 1000));
+                // A flapping partition is short, and returns soon after it has healed.
                 let flaps = rng.one_in(4);
                 let duration = if flaps { duration / 20 } else { duration };
                 self.queue.schedule_in(duration, SimEvent::Heal);
@@ -152,18 +162,12 @@ impl<E: Engine> Simulation<E> {
                 return self.break_connection(
                     chosen,
                     other,
-                    Duration::from_micros(rng.below(50_000)),
+                    Resolution::Micros.below(&mut rng, RECONNECT_DELAY_MAX),
                 );
             }
             Fault::Garbage => {
-                let bytes: Vec<u8> = (0..rng.below(40))
-                    .map(|_| rng.next() as u8 | 0x80)
-                    .collect();
-                self.count("frames of nonsense");
-                let frame = Frame {
-                    head: bytes.into(),
-                    body: Bytes::new(),
-                };
+                let frame = garbage_frame(&mut rng, 40);
+                self.count("frames of random bytes");
                 return self.arrival(
                     chosen,
                     TransportEvent::Frame {
@@ -186,7 +190,9 @@ impl<E: Engine> Simulation<E> {
     fn jump(&mut self, chosen: usize, rng: &mut crate::Random) {
         let wrong_max = (self.plan.nodes() as usize - 1) / 2;
         let at = chosen % wrong_max.max(1);
-        let jump_ms = (rng.below(self.faults.wall_jump_max_ms) >> rng.below(25)).cast_signed();
+        let jump_ms = rng
+            .of_any_magnitude(self.faults.wall_jump_max_ms, 24)
+            .cast_signed();
         let offset_ms = if rng.one_in(2) { jump_ms } else { -jump_ms };
         self.members[at].wall_offset_ms = offset_ms;
         self.count("wall clocks jumped");
@@ -197,7 +203,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Simulates a power loss: the node loses all data that is not durable, and restarts after
     /// `down`.
-    pub(super) fn crash(&mut self, at: usize, down: Duration) {
+    pub(super) fn crash(&mut self, at: MemberPosition, down: Duration) {
         if self.members[at].running.is_none() {
             return;
         }
@@ -205,10 +211,11 @@ impl<E: Engine> Simulation<E> {
         self.process_ended(at, "crashes", "loses its power", down);
     }
 
-    /// Fails the open requests of a node whose process has ended, and schedules its restart.
+    /// Fails the open requests of a node whose process has ended, and schedules its restart after
+    /// `down`. `mark` is the counter of the event, and `how` describes the event for the log.
     pub(super) fn process_ended(
         &mut self,
-        at: usize,
+        at: MemberPosition,
         mark: &'static str,
         how: &str,
         down: Duration,
@@ -237,7 +244,7 @@ impl<E: Engine> Simulation<E> {
                 .map(|member| member.id)
                 .filter(|node| *node != peer)
             {
-                let delay = Duration::from_micros(self.rngs.crash.below(60_000));
+                let delay = Resolution::Micros.below(&mut self.rngs.crash, DOWN_REPORT_DELAY_MAX);
                 self.queue.schedule_in(delay, SimEvent::Down { node, peer });
             }
         }
@@ -249,9 +256,9 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Ends the process of a node that has stopped on a disk error, and schedules its restart.
-    pub(super) fn stopped_by_disk(&mut self, at: usize, cause: &str) {
+    pub(super) fn stopped_by_disk(&mut self, at: MemberPosition, cause: &str) {
         self.members[at].end();
-        let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
+        let down = Resolution::Micros.below(&mut self.rngs.crash, RESTART_DELAY_MAX);
         self.process_ended(
             at,
             "nodes stopped by their disk",
@@ -263,7 +270,7 @@ impl<E: Engine> Simulation<E> {
     /// Simulates an unknown peer. A transport rejects a node of another cluster, and reports the
     /// rejection. A non-member that knows the secret can connect; here it sends an invalid frame.
     /// Valid frames from non-members come from the removed members of the run.
-    fn unknown_peer(&mut self, at: usize, rng: &mut crate::Random) -> Checked {
+    fn unknown_peer(&mut self, at: MemberPosition, rng: &mut crate::Random) -> Checked {
         let unknown_peer = NodeId(UNKNOWN_PEER_ID_MIN + rng.below(3));
         if rng.one_in(3) {
             self.count("nodes of other clusters refused");
@@ -276,14 +283,8 @@ impl<E: Engine> Simulation<E> {
                 },
             );
         }
-        self.count("strangers' frames");
-        let bytes: Vec<u8> = (0..rng.below(60))
-            .map(|_| rng.next() as u8 | 0x80)
-            .collect();
-        let frame = Frame {
-            head: bytes.into(),
-            body: Bytes::new(),
-        };
+        self.count("frames from unknown peers");
+        let frame = garbage_frame(rng, 60);
         self.arrival(at, TransportEvent::Connected(unknown_peer))?;
         self.arrival(
             at,
@@ -322,7 +323,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Passes a transport event to a node, unless the node is paused or down.
-    pub(super) fn arrival(&mut self, at: usize, arrival: TransportEvent) -> Checked {
+    pub(super) fn arrival(&mut self, at: MemberPosition, arrival: TransportEvent) -> Checked {
         let member = &mut self.members[at];
         let local = member.local(self.queue.now());
         let wall = member.wall(self.queue.now());
@@ -338,31 +339,28 @@ impl<E: Engine> Simulation<E> {
 
     pub(super) fn restart(&mut self, node: NodeId) -> Checked {
         let at = position(node);
-        if self.members[at].running.is_some() || self.members[at].lost {
+        if self.members[at].running.is_some() || self.members[at].is_down_permanently {
             return Ok(());
         }
         if self.queue.now() > Time::ZERO
             && !self.is_recovering()
             && self.rngs.crash.one_in(self.faults.retime_one_in)
         {
+            // The operator has changed the timeouts.
             let min = Duration::from_millis(self.rngs.crash.between(500, 1_500));
             let heartbeat = min / self.rngs.crash.between(4, 12) as u32;
             let config = &mut self.members[at].config;
-            (
-                config.heartbeat,
-                config.election_timeout_min,
-                config.election_timeout_max,
-            ) = (heartbeat, min, min * 2);
-            self.count("restarts with other timing");
+            config.heartbeat = heartbeat;
+            config.election_timeout_min = min;
+            config.election_timeout_max = min * 2;
+            self.count("restarts with other timeouts");
         }
         let damaged = self.members[at].disk.damaged;
-        match (
-            self.members[at].start(self.queue.now(), self.workload.is_some()),
-            damaged,
-        ) {
+        let started = self.members[at].start(self.queue.now(), self.workload.is_some());
+        match (started, damaged) {
             (Ok(()), _) => {}
             (Err(StartFailure::Refused(error)), Some(fault)) => {
-                self.members[at].lost = true;
+                self.members[at].is_down_permanently = true;
                 self.count(disk_faults::refused(fault));
                 self.journal.log(self.queue.now(), Kind::Fault, node, || {
                     format!("node {node} refuses to start: {error}")
@@ -424,5 +422,14 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// The lowest node id of unknown peers.
-const UNKNOWN_PEER_ID_MIN: u64 = 1000;
+/// Returns a frame of fewer than `bytes_end` random bytes. Each byte has its highest bit set, so
+/// the frame does not begin with the kind of any message.
+fn garbage_frame(rng: &mut crate::Random, bytes_end: u64) -> Frame {
+    let bytes: Vec<u8> = (0..rng.below(bytes_end))
+        .map(|_| rng.next() as u8 | 0x80)
+        .collect();
+    Frame {
+        head: bytes.into(),
+        body: Bytes::new(),
+    }
+}

@@ -1,9 +1,7 @@
 //! Handles the events of a node, and executes the outputs of its replica. This module takes the
 //! place of the node's driver.
-//!
-//! A *replica* is a node's logic without its I/O, which the *driver* performs. A parameter `at` is
-//! a node's position in `members`. An *incarnation* is one run of a node's process.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_consensus_api::{
@@ -16,10 +14,22 @@ use quorate_node::low_level::{
 use super::run::Checked;
 use super::{NodeEvent, SimEvent, Simulation, Violation, placement, position};
 use crate::cluster::{
-    IN_SESSION, KEYS, OpId, OperationResult as Outcome, Running, fingerprint, split_snapshot,
+    IN_SESSION, KEYS, MemberPosition, OpId, OperationResult as Outcome, Running, fingerprint,
+    split_snapshot,
 };
 use crate::kernel::coverage::hit;
+use crate::kernel::delay::Resolution;
 use crate::recording::{Event, Kind};
+
+/// Time after which a deferred commit index is sent.
+const FLUSH_DELAY: RangeInclusive<Duration> = Duration::from_micros(1)..=Duration::from_millis(1);
+
+/// Time that saving a snapshot takes.
+const SNAPSHOT_TIME: RangeInclusive<Duration> =
+    Duration::from_micros(100)..=Duration::from_millis(50);
+
+/// Maximum downtime of a node that is upgraded.
+const UPGRADE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Interval at which a log retries a write while its disk is full.
 const FULL_DISK_RETRY: Duration = Duration::from_millis(50);
@@ -85,7 +95,7 @@ impl<E: Engine> Simulation<E> {
             NodeEvent::WriteChunk(write) => return self.write_chunk(at, write),
             NodeEvent::SnapshotKept { .. } if lacks_room => {
                 running.replica.snapshot_taken(local, Err(NO_ROOM.into()));
-                self.count("snapshots without room");
+                self.count("snapshots without disk space");
             }
             NodeEvent::SnapshotKept { mark, bytes } => {
                 if let Err(error) = member.disk.store_snapshot(mark.clone(), bytes) {
@@ -105,7 +115,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Stops a node whose disk has returned an error.
-    fn disk_failed(&mut self, at: usize, error: &StorageError) {
+    fn disk_failed(&mut self, at: MemberPosition, error: &StorageError) {
         let cause = error.to_string();
         if let Some(running) = &mut self.members[at].running {
             running.replica.stop(cause.clone());
@@ -113,7 +123,7 @@ impl<E: Engine> Simulation<E> {
         self.stopped_by_disk(at, &cause);
     }
 
-    fn read_chunk(&mut self, at: usize, &ChunkRead { to, index, offset }: &ChunkRead) {
+    fn read_chunk(&mut self, at: MemberPosition, &ChunkRead { to, index, offset }: &ChunkRead) {
         let is_refused = index.is_none() && self.refuse_export(at, to);
         let member = &mut self.members[at];
         let local = member.local(self.queue.now());
@@ -149,9 +159,13 @@ impl<E: Engine> Simulation<E> {
         );
     }
 
-    fn write_chunk(&mut self, at: usize, ChunkWrite { from, chunk, .. }: ChunkWrite) -> Checked {
+    fn write_chunk(
+        &mut self,
+        at: MemberPosition,
+        ChunkWrite { from, chunk, .. }: ChunkWrite,
+    ) -> Checked {
         if !self.members[at].has_room_for(chunk.total + self.members[at].limits.snapshot_bytes) {
-            self.count("snapshots refused by a receiver without room");
+            self.count("snapshots refused for lack of disk space");
             return Ok(());
         }
         let now = self.queue.now();
@@ -198,7 +212,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Executes the next item in the node's apply queue.
-    pub(super) fn apply(&mut self, at: usize) -> Checked {
+    pub(super) fn apply(&mut self, at: MemberPosition) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
@@ -213,8 +227,8 @@ impl<E: Engine> Simulation<E> {
                 let mut replies = Vec::new();
                 let applied = running.applier.apply(&entry, |reply| {
                     match (tickets.next().flatten(), reply) {
-                        (Some(ticket), Reply::Answer(answer)) => answers.push((ticket, answer)),
-                        (Some(ticket), Reply::Session(reply)) => replies.push((ticket, reply)),
+                        (Some(id), Reply::Answer(answer)) => answers.push((id, answer)),
+                        (Some(id), Reply::Session(reply)) => replies.push((id, reply)),
                         (None, _) => {}
                     }
                 });
@@ -247,8 +261,8 @@ impl<E: Engine> Simulation<E> {
                     self.count("writes answered");
                     self.answer_workload(op);
                 }
-                for (ticket, reply) in replies {
-                    self.replied(ticket, reply)?;
+                for (id, reply) in replies {
+                    self.replied(id, reply)?;
                 }
             }
             Some(ApplyWork::Restore(mark)) => {
@@ -287,7 +301,7 @@ impl<E: Engine> Simulation<E> {
             }
             Some(ApplyWork::Snapshot) => {
                 let (mark, bytes) = self.snapshot(at)?;
-                let wait = Duration::from_micros(self.rngs.apply.between(100, 50_000));
+                let wait = Resolution::Micros.uniform(&mut self.rngs.apply, &SNAPSHOT_TIME);
                 let limits = &mut self.members[at].limits;
                 limits.has_slow_snapshot = !limits.snapshot_time.is_zero();
                 let wait = wait + limits.snapshot_time;
@@ -302,7 +316,12 @@ impl<E: Engine> Simulation<E> {
     /// Handles a failure of the state machine. The failure is a violation, unless the cluster
     /// agreed on a later version while the node was not a member. In that case the node is upgraded
     /// and restarted.
-    fn machine_failed(&mut self, at: usize, property: &'static str, what: String) -> Checked {
+    fn machine_failed(
+        &mut self,
+        at: MemberPosition,
+        property: &'static str,
+        what: String,
+    ) -> Checked {
         let running = self.members[at].running.as_ref();
         if !matches!(
             running.and_then(|running| running.applier.erased().incompatibility()),
@@ -311,7 +330,7 @@ impl<E: Engine> Simulation<E> {
             return Err(Violation { property, what });
         }
         self.members[at].end();
-        let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
+        let down = Resolution::Micros.below(&mut self.rngs.crash, UPGRADE_TIME_MAX);
         self.process_ended(
             at,
             "nodes too old for their cluster",
@@ -321,7 +340,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn read(&mut self, at: usize, ops: Vec<OpId>) {
+    fn read(&mut self, at: MemberPosition, ops: Vec<OpId>) {
         let now = self.queue.now();
         let Some(running) = &mut self.members[at].running else {
             return;
@@ -343,7 +362,7 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Advances a replica, runs the checkers, and executes the replica's outputs.
-    pub(super) fn advance_replica(&mut self, at: usize) -> Checked {
+    pub(super) fn advance_replica(&mut self, at: MemberPosition) -> Checked {
         self.report_limits(at);
         let now = self.queue.now();
         let member = &mut self.members[at];
@@ -396,7 +415,7 @@ impl<E: Engine> Simulation<E> {
         }
         if !member.disk.votes_again && member.votes_again() {
             member.disk.votes_again = true;
-            self.count("members back out of quarantine");
+            self.count("quarantined members readmitted");
         }
         self.observe_status(at, before, status);
         self.checkers
@@ -413,13 +432,13 @@ impl<E: Engine> Simulation<E> {
         self.schedule_wake(at, deadline);
         if flush {
             self.count("commit index deferred");
-            let wait = Duration::from_micros(self.rngs.flush.between(1, 1_000));
+            let wait = Resolution::Micros.uniform(&mut self.rngs.flush, &FLUSH_DELAY);
             self.schedule_for_node(at, wait, NodeEvent::Flush);
         }
         Ok(())
     }
 
-    fn observe_status(&mut self, at: usize, before: EngineStatus, after: EngineStatus) {
+    fn observe_status(&mut self, at: MemberPosition, before: EngineStatus, after: EngineStatus) {
         let node = self.members[at].id;
         self.journal
             .status_changed(self.queue.now(), node, before, after);
@@ -434,7 +453,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Crashes a node while it executes the outputs of a step. The order of outputs is unspecified,
     /// so any subset of them may have been executed.
-    fn crash_in_step(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
+    fn crash_in_step(&mut self, at: MemberPosition, mut out: Outputs<OpId, OpId>) -> Checked {
         self.count("crashes in a step");
         let rng = &mut self.rngs.step;
         out.frames
@@ -456,7 +475,7 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn execute_outputs(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
+    fn execute_outputs(&mut self, at: MemberPosition, mut out: Outputs<OpId, OpId>) -> Checked {
         let now = self.queue.now();
         // Clients with a session retry anyway.
         for (op, error) in out.failed.drain(..).filter(|(op, _)| op & IN_SESSION == 0) {
@@ -486,7 +505,7 @@ impl<E: Engine> Simulation<E> {
             match self.members[at].disk.begin(seq, batch) {
                 Ok(true) => {
                     if self.members[at].disk.in_flight() > 1 {
-                        self.count("writes behind others");
+                        self.count("writes pipelined");
                     }
                     self.schedule_for_node(at, wait, NodeEvent::Written);
                 }
@@ -501,7 +520,7 @@ impl<E: Engine> Simulation<E> {
         let soon = Duration::from_micros(300);
         for action in out.actions.drain(..) {
             match action {
-                Action::AnswerAdmin(ticket, result) => self.admin_request_ended(ticket, result)?,
+                Action::AnswerAdmin(id, result) => self.admin_request_ended(id, result)?,
                 Action::Load(load) => {
                     let wait = self.disk_latency();
                     self.schedule_for_node(at, wait, NodeEvent::Load(load));
@@ -526,17 +545,18 @@ impl<E: Engine> Simulation<E> {
         Ok(())
     }
 
-    fn enqueue_work(&mut self, at: usize, apply: Vec<ApplyWork<OpId>>, reads: Vec<OpId>) {
+    fn enqueue_work(&mut self, at: MemberPosition, apply: Vec<ApplyWork<OpId>>, reads: Vec<OpId>) {
         for work in apply {
             if let Some(running) = &mut self.members[at].running {
                 running.apply.push_back(work);
             }
-            let slow = if self.rngs.apply.one_in(50) {
+            // The state machine is occasionally slow.
+            let wait_max_us = if self.rngs.apply.one_in(50) {
                 100_000
             } else {
                 50
             };
-            let wait = Duration::from_micros(self.rngs.apply.between(1, slow));
+            let wait = Duration::from_micros(self.rngs.apply.between(1, wait_max_us));
             self.schedule_for_node(at, wait, NodeEvent::Apply);
         }
         self.read(at, reads);
@@ -544,7 +564,7 @@ impl<E: Engine> Simulation<E> {
 
     /// Schedules a wake-up for the time at which the node's own clock reaches `deadline`, unless an
     /// earlier wake-up is scheduled.
-    fn schedule_wake(&mut self, at: usize, deadline: Time) {
+    fn schedule_wake(&mut self, at: MemberPosition, deadline: Time) {
         let member = &mut self.members[at];
         let wake = member.global(deadline);
         let Some(running) = &mut member.running else {
@@ -557,7 +577,12 @@ impl<E: Engine> Simulation<E> {
         }
     }
 
-    pub(super) fn schedule_for_node(&mut self, at: usize, wait: Duration, what: NodeEvent) {
+    pub(super) fn schedule_for_node(
+        &mut self,
+        at: MemberPosition,
+        wait: Duration,
+        what: NodeEvent,
+    ) {
         let node = self.members[at].id;
         let incarnation = self.members[at].incarnation;
         self.queue.schedule_in(

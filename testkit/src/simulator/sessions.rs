@@ -1,8 +1,7 @@
 //! Simulated clients with sessions. They send each command several times to random nodes: while an
 //! earlier attempt is in flight, and sometimes after the response.
-//!
-//! A *ticket* is the number of a request, which all its attempts share.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,35 +11,38 @@ use quorate_node::SessionAnswer;
 use super::run::Checked;
 use super::{SimEvent, Simulation, Violation};
 use crate::cluster::OpId;
+use crate::kernel::delay::Resolution;
+
+/// Time between two requests of a client.
+const REQUEST_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(1);
+
+/// Time between two attempts of a request.
+const RETRY_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(3);
 
 impl<E: Engine> Simulation<E> {
     /// Sends a client's next request in its session, and schedules the request after it.
     pub(super) fn next_session_request(&mut self, client: u64) -> Checked {
-        let wait = self.rngs.session.between(10_000, 1_000_000);
-        self.queue.schedule_in(
-            Duration::from_micros(wait),
-            SimEvent::SessionRequest { client },
-        );
+        let wait = Resolution::Micros.uniform(&mut self.rngs.session, &REQUEST_INTERVAL);
+        self.queue
+            .schedule_in(wait, SimEvent::SessionRequest { client });
         match self.sessions.begin(client) {
-            Some(ticket) => self.send_session_request(ticket),
+            Some(request_id) => self.send_session_request(request_id),
             None => Ok(()),
         }
     }
 
     /// Sends or resends a request in a session, and schedules the next attempt.
-    pub(super) fn send_session_request(&mut self, ticket: u64) -> Checked {
+    pub(super) fn send_session_request(&mut self, request_id: u64) -> Checked {
         let now = self.queue.now();
-        let Some(request) = self.sessions.requests.get(&ticket).cloned() else {
+        let Some(request) = self.sessions.requests.get(&request_id).cloned() else {
             return Ok(());
         };
         if request.ended || (request.answer.is_some() && !self.rngs.session.one_in(3)) {
             return Ok(());
         }
-        let wait = self.rngs.session.between(1_000, 3_000_000);
-        self.schedule_at(
-            now + Duration::from_micros(wait),
-            SimEvent::SessionRetry { ticket },
-        );
+        let wait = Resolution::Micros.uniform(&mut self.rngs.session, &RETRY_INTERVAL);
+        self.schedule_at(now + wait, SimEvent::SessionRetry { request_id });
         let at = self.next_node();
         let idle_max_ms = self.rngs.session.between(500, 60_000);
         let mut command = BytesMut::new();
@@ -50,7 +52,7 @@ impl<E: Engine> Simulation<E> {
                 SessionOp::Open { idle_max_ms }
             }
             Some(session) => {
-                let encoded = (ticket, Vec::<u8>::new()).encode(&mut command);
+                let encoded = (request_id, Vec::<u8>::new()).encode(&mut command);
                 encoded.map_err(|error| Violation {
                     property: "commands encode",
                     what: error.0,
@@ -72,7 +74,7 @@ impl<E: Engine> Simulation<E> {
         {
             running
                 .replica
-                .propose_in_session(local, op, command.freeze(), ticket);
+                .propose_in_session(local, op, command.freeze(), request_id);
             self.count("requests in sessions");
             return self.advance_replica(at);
         }
@@ -100,8 +102,12 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Records and checks the reply to a request in a session.
-    pub(super) fn replied(&mut self, ticket: OpId, reply: Result<SessionAnswer, Error>) -> Checked {
-        let Some(request) = self.sessions.requests.get_mut(&ticket) else {
+    pub(super) fn replied(
+        &mut self,
+        request_id: OpId,
+        reply: Result<SessionAnswer, Error>,
+    ) -> Checked {
+        let Some(request) = self.sessions.requests.get_mut(&request_id) else {
             return Ok(());
         };
         let client = request.client;
@@ -115,8 +121,8 @@ impl<E: Engine> Simulation<E> {
                 let before = request.answer.replace(answer.clone());
                 self.count("commands in sessions answered");
                 if let Some(before) = before {
-                    self.count("commands in sessions answered again");
-                    self.checkers.repeated(ticket, &before, &answer)?;
+                    self.count("duplicates in sessions answered");
+                    self.checkers.repeated(request_id, &before, &answer)?;
                 }
             }
             Err(Error::SessionExpired { session }) => {
@@ -124,7 +130,9 @@ impl<E: Engine> Simulation<E> {
                 self.count("sessions expired");
             }
             // Any other reply is valid only if the client no longer waits for it.
-            other => self.checkers.unexpected_reply(ticket, request, &other)?,
+            other => self
+                .checkers
+                .unexpected_reply(request_id, request, &other)?,
         }
         Ok(())
     }

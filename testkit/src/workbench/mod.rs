@@ -3,8 +3,6 @@
 //!
 //! The choices can be [random](Workbench::chance), exhaustive ([`search`]), or scripted
 //! ([`transcript`](crate::transcript)). A list of choices determines a run, and replays it.
-//!
-//! A *bare* engine is the consensus protocol alone, without a node around it.
 
 mod choice;
 mod disks;
@@ -91,7 +89,7 @@ impl<E: Engine> Workbench<E> {
 
     /// Returns the number of invariants evaluated.
     pub const fn checks(&self) -> u64 {
-        self.cluster.laws
+        self.cluster.invariants_checked
     }
 
     /// Returns the running leader with the highest round.

@@ -3,9 +3,7 @@
 //! A call records its change in the map, and then only waits. The change completes even if the
 //! caller is cancelled or its host fails.
 //!
-//! The *map* is the replicated record of each partition's keys and hosts. A *draining* host gets no
-//! new replicas, and its replicas are to be moved away. A host has *synced* the map once the map's
-//! log has recorded the host's start.
+//! A host has *synced* the map once the map's log has recorded the host's start.
 
 use std::sync::Arc;
 
@@ -18,6 +16,7 @@ use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::{Placement, Stage};
 use crate::map::plan::Move;
+use crate::map_group::MAP_GROUP;
 use crate::partition::Partition;
 use crate::planner::plan::Plan;
 use crate::timer::sleep;
@@ -206,7 +205,7 @@ impl<S: Partition> Partitions<S> {
                     continue;
                 }
             }
-            let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+            let reachable = context.hosts_where(hosts, MAP_GROUP, |_| true).await;
             let Some(unreachable) = hosts.iter().find(|host| !reachable.contains(host)) else {
                 return Ok(reachable);
             };

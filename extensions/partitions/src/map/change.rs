@@ -3,10 +3,6 @@
 //! A progress report may arrive twice, or long after another host has sent the same report. Each
 //! report therefore names its subject, and has no effect unless the map still waits for exactly
 //! that report.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
-//! *draining* host gets no new replicas, and its replicas are to be moved away. A *cut* is a key at
-//! which one range ends and the next begins.
 
 use quorate_consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
@@ -19,6 +15,7 @@ use crate::map::plan::Move;
 use crate::map::recovery::RecoveryStep;
 use crate::map::zones::Zones;
 use crate::map::{ALLOCATED_GROUPS_MAX, HostEntry, Map, MapEntry, Split};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 
 /// A command of the map. Add new variants at the end: logs store the variant indexes.
@@ -162,7 +159,7 @@ impl Map {
             .collect();
         let mut voters = Placement::new(layout.map_voters(), layout.map_voters(), self.epoch + 1);
         voters.stage = Stage::Serving;
-        self.groups.insert(GroupId::ZERO, voters);
+        self.groups.insert(MAP_GROUP, voters);
         for (span, hosts) in layout.spans().into_iter().zip(assignments) {
             let group = self.allocate_group(&hosts, &hosts)?;
             self.partitions.push(MapEntry {
@@ -188,7 +185,7 @@ impl Map {
         let moves: Vec<Move> = leaving
             .zip(joining)
             .map(|(from, to)| Move {
-                group: GroupId::ZERO,
+                group: MAP_GROUP,
                 from: *from,
                 to: *to,
             })

@@ -1,8 +1,4 @@
 //! [`Map`]: the keys and hosts of each group. It is the state of group 0.
-//!
-//! A *host* is a process that runs replicas of many consensus groups. A *group* is the consensus
-//! group of a partition or of the map. A *cut* is a key at which one range ends and the next
-//! begins.
 
 pub(crate) mod change;
 pub(crate) mod layout;
@@ -23,12 +19,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
 use crate::map::placement::{Placement, Stage};
+use crate::map_group::MAP_GROUP;
 use crate::span::{Span, slot_of};
 
 /// Maximum number of group ids that the map allocates. Higher ids belong to the host.
 const ALLOCATED_GROUPS_MAX: u32 = 1 << 31;
 
 /// A version of the partition map. *Patterns of Distributed Systems*, "Consistent Core".
+///
+/// The *map* is the replicated record of each partition's keys and hosts. Its *epoch* rises with
+/// each change. Each recovery of the map from a lost quorum begins a new *generation*.
 ///
 /// Every key has exactly one partition in the map; the map is empty until the first host has
 /// started. A map may be stale: only a group's own log determines which keys the group serves.
@@ -230,7 +230,7 @@ impl Map {
 impl fmt::Display for Map {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}", self.epoch)?;
-        if let Some(voters) = self.placement(GroupId::ZERO) {
+        if let Some(voters) = self.placement(MAP_GROUP) {
             write!(f, ", decided {voters}")?;
         }
         for MapEntry { span, group, split } in &self.partitions {

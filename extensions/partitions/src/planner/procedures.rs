@@ -1,7 +1,4 @@
 //! The procedures by which the planner acts on groups that have no replica on its own host.
-//!
-//! The *planner* balances leaders and replicas, and splits ranges, in periodic *rounds*. A
-//! *procedure* is an idempotent RPC between hosts.
 
 use quorate_consensus_api::{GroupId, NodeId};
 use quorate_node::internal::NodeInternals;
@@ -9,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::key::Key;
+use crate::map_group::MAP_GROUP;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 
@@ -28,7 +26,7 @@ impl Procedure for TakeLeadership {
         if context.leads(group) {
             return Ok(());
         }
-        if group == GroupId::ZERO {
+        if group == MAP_GROUP {
             return Ok(context
                 .map_replica()
                 .transfer_leadership(Some(context.id))

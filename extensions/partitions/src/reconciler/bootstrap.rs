@@ -1,9 +1,5 @@
 //! Bootstrap of new groups. A group starts only once all its initial members have reached each
 //! other, so it gets no keys until each of them has the first entry.
-//!
-//! The *map* is the replicated record of each partition's keys and hosts. A *span* is a partition's
-//! key range or hash slot. A *draining* host gets no new replicas, and its replicas are to be moved
-//! away.
 
 use futures::future::join_all;
 use quorate_consensus_api::{GroupId, NodeId};
@@ -13,6 +9,7 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
+use crate::map_group::MAP_GROUP;
 use crate::reconciler::take_step;
 use crate::shard::transfer::ShardStep;
 
@@ -90,7 +87,7 @@ async fn check_hosts_reachable(
     map: &Map,
     hosts: &[NodeId],
 ) -> Result<(), Error> {
-    let reachable = context.hosts_where(hosts, GroupId::ZERO, |_| true).await;
+    let reachable = context.hosts_where(hosts, MAP_GROUP, |_| true).await;
     match hosts
         .iter()
         .find(|host| !reachable.contains(host) && !map.is_draining(**host))

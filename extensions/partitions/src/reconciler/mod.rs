@@ -5,9 +5,6 @@
 //! next leader therefore continues after any crash, and the steps that a deposed leader repeats
 //! have no effect. So a leaderless engine needs no election either: its first reachable voter
 //! counts as the leader, and two such voters may execute a job at the same time.
-//!
-//! The *map*, the state of group 0, records each partition's keys and hosts. A group *opens* when
-//! it starts to serve its keys.
 
 mod bootstrap;
 mod members;
@@ -30,11 +27,12 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::placement::Stage;
+use crate::map_group::MAP_GROUP;
 use crate::routed::EncodedStep;
 use crate::router::Router;
 use crate::shard::request::step_bytes;
 use crate::shard::transfer::{Progress, ShardStep};
-use crate::timer::unless;
+use crate::timer::cancel_on;
 
 /// Interval at which the membership of each locally led group is compared with the map. A deposed
 /// leader may have made a stale change, or a member may have lost its log.
@@ -71,7 +69,7 @@ impl Job {
     /// Returns the group whose leader runs the job.
     const fn led_by(self) -> GroupId {
         match self {
-            Self::Rebootstrap(_) => GroupId::ZERO,
+            Self::Rebootstrap(_) => MAP_GROUP,
             Self::Bootstrap(group)
             | Self::Open(group)
             | Self::Split(group)
@@ -82,7 +80,7 @@ impl Job {
     const fn queue(self) -> Queue {
         match self {
             Self::Split(_) => Queue::Splits,
-            Self::Members(group) if group.0 != GroupId::ZERO.0 => Queue::Moves,
+            Self::Members(group) if group.0 != MAP_GROUP.0 => Queue::Moves,
             _ => Queue::Small,
         }
     }
@@ -119,8 +117,8 @@ impl Job {
             Self::Rebootstrap(group) => bootstrap::replace(context, group).await,
             Self::Open(group) => bootstrap::open(context, group).await,
             Self::Split(group) => split::run(&router, group).await,
-            Self::Members(GroupId::ZERO) => {
-                members::reconcile(context, GroupId::ZERO, &context.map_replica().erased()).await
+            Self::Members(MAP_GROUP) => {
+                members::reconcile(context, MAP_GROUP, &context.map_replica().erased()).await
             }
             Self::Members(group) => {
                 let replica = context
@@ -192,7 +190,7 @@ impl Reconciler {
             let newer = context.map_where(poll_at, |newer| {
                 newer.epoch() > map.epoch() || context.has_new_lost_logs()
             });
-            let ended = unless(self.collect_finished_jobs(), newer)
+            let ended = cancel_on(self.collect_finished_jobs(), newer)
                 .await
                 .transpose()?
                 .is_none();
@@ -200,7 +198,7 @@ impl Reconciler {
             is_outdated = ended
                 || context.has_new_lost_logs()
                 || latest.epoch() > map.epoch()
-                || self.pending_jobs.contains_key(&Job::Members(GroupId::ZERO));
+                || self.pending_jobs.contains_key(&Job::Members(MAP_GROUP));
             map = latest;
         }
     }
@@ -225,7 +223,7 @@ impl Reconciler {
             .filter(|(_, placement)| placement.stage != Stage::Bootstrapping)
         {
             let status = match group {
-                GroupId::ZERO => Some(context.map_replica().status()),
+                MAP_GROUP => Some(context.map_replica().status()),
                 _ if placement.is_settled() && is_suspect(group) && context.leads(group) => {
                     context.replica(group).map(|replica| replica.status())
                 }

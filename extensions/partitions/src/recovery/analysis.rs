@@ -5,11 +5,6 @@
 //! groups have completed, and the survivor of a group may lack splits that the map has recorded.
 //! Two facts decide: a group's first key never changes, and of two groups with the same first key
 //! the group with the higher id has replaced the other.
-//!
-//! An *inventory* lists the logs and keys of the replicas on all live hosts. A *span* is a
-//! partition's key range or hash slot. A split *seals* the keys that move (the *half*): the old
-//! group keeps them, but stops serving them. A *frozen* group has lost its quorum, and its
-//! *survivors* are its remaining replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,6 +17,7 @@ use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::map::recovery::{Piece, RecoveryStep};
 use crate::map::{Map, MapEntry};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::recovery::plan::{MapRecovery, PartitionRecovery, RecoveryPlan, Survivor};
 use crate::recovery::procedures::ReplicaState;
@@ -225,9 +221,10 @@ impl<'a> SurvivingKeys<'a> {
 /// Returns the steps that freeze the lost groups of `map`.
 pub(super) fn freezes(map: &Map, inventory: &ReplicaInventory) -> Result<Vec<RecoveryStep>, Error> {
     let mut steps = Vec::new();
-    for (group, _) in map.groups().filter(|(group, placement)| {
-        *group != GroupId::ZERO && inventory.is_lost(*group, placement)
-    }) {
+    for (group, _) in map
+        .groups()
+        .filter(|(group, placement)| *group != MAP_GROUP && inventory.is_lost(*group, placement))
+    {
         inventory.check_readable(group)?;
         steps.push(RecoveryStep::Freeze {
             group,

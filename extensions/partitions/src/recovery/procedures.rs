@@ -1,8 +1,4 @@
 //! The RPCs of a recovery.
-//!
-//! The *map* records each partition's keys and hosts, and its *epoch* rises with each change. A
-//! *store ID* is a random number that identifies a replica's log. A split *seals* the keys that
-//! move (the *half*): the old group keeps them, but stops serving them.
 
 use futures::future::join_all;
 use quorate_consensus_api::{Generation, GroupId, Index, Membership, NodeId, StateMachine};
@@ -17,6 +13,7 @@ use crate::gossip::fetch_map;
 use crate::map::Map;
 use crate::map::machine::MapMachine;
 use crate::map::placement::Stage;
+use crate::map_group::MAP_GROUP;
 use crate::reconciler::split::copy_to;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
@@ -44,7 +41,7 @@ impl Procedure for FindResponding {
         let end = context.after(context.config.probe_timeout * SILENCE_TIMEOUTS);
         while !self.hosts.is_empty() && context.clock.now() < end {
             if let Some(host) = context
-                .hosts_where(&self.hosts, GroupId::ZERO, |_| true)
+                .hosts_where(&self.hosts, MAP_GROUP, |_| true)
                 .await
                 .first()
             {
@@ -125,7 +122,7 @@ impl Procedure for DescribeReplicas {
             .chain(failures.keys())
             .copied()
             .collect();
-        groups.push(GroupId::ZERO);
+        groups.push(MAP_GROUP);
         groups.retain(|group| *group >= self.first);
         groups.sort_unstable();
         groups.dedup();
@@ -136,7 +133,7 @@ impl Procedure for DescribeReplicas {
         let describe = |group| async move {
             let description = match context.replica(group) {
                 Some(replica) => describe_shard(context, map, &replica, is_linearizable).await,
-                None if group == GroupId::ZERO => describe_map(map, &context.map_replica()).await,
+                None if group == MAP_GROUP => describe_map(map, &context.map_replica()).await,
                 None => return Some((group, Err(failures.get(&group)?.clone()))),
             };
             Some((group, description.map_err(|error| error.to_string())))

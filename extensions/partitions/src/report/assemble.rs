@@ -1,8 +1,6 @@
 //! Combines a map and the hosts' samples into a [`Report`]. A pure function.
 //!
-//! The *map* is the replicated record of each partition's keys and hosts. An *impediment* is a
-//! reason why a partition with a leader refuses requests. A *sample* is a replica's description of
-//! itself, and a *page* holds a host's samples.
+//! A *sample* is a replica's description of itself, and a page holds a host's samples.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +9,7 @@ use quorate_consensus_api::{GroupId, NodeId};
 
 use crate::map::placement::{Placement, Stage};
 use crate::map::{Map, MapEntry};
+use crate::map_group::MAP_GROUP;
 use crate::mutation::mutated;
 use crate::report::sample::{Page, ReplicaSample};
 use crate::report::{
@@ -40,7 +39,7 @@ pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Re
             });
         }
     }
-    let voters = samples.group(GroupId::ZERO);
+    let voters = samples.group(MAP_GROUP);
     let planner = voters
         .leader
         .and_then(|leader| samples.page(leader)?.planner.clone());

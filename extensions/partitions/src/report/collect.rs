@@ -1,17 +1,17 @@
 //! Collects a [`Report`] from all hosts concurrently. It needs no leader, neither of the map nor of
 //! a partition.
 //!
-//! The *map* is the replicated record of each partition's keys and hosts. A host describes its
-//! replicas in *pages* of limited size.
+//! A host describes its replicas in pages of limited size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use quorate_consensus_api::{GroupId, NodeId};
+use quorate_consensus_api::NodeId;
 
 use crate::error::Error;
 use crate::map::Map;
+use crate::map_group::MAP_GROUP;
 use crate::report::assemble::{Responses, assemble};
 use crate::report::sample::{Page, Sample};
 use crate::report::{HostState, Report};
@@ -73,7 +73,7 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
     let context = &*router.context;
     // A probe uses the control lane, so an overloaded host responds too.
     context
-        .presence_at(host, GroupId::ZERO)
+        .presence_at(host, MAP_GROUP)
         .await
         .ok_or(HostState::Unreachable)?;
     let request_page = async |first| {
@@ -92,7 +92,7 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
         }
         Ok(page)
     };
-    let mut all = request_page(GroupId::ZERO).await?;
+    let mut all = request_page(MAP_GROUP).await?;
     while let Some(first) = all.next {
         if all.replicas.len() > REPLICAS_MAX {
             return Err(HostState::NoStatistics);

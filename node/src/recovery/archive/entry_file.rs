@@ -1,7 +1,7 @@
 //! [`EntryFile`]: consecutive committed entries, and their encoding as a file of an archive.
 //!
-//! A *generation* is a term or a ballot. Members of a Paxos cluster may store different generations
-//! for one entry. So files are linked by the checksums of entries, which exclude the generation.
+//! Members of a Paxos cluster may store different generations for one entry. So files are linked by
+//! the checksums of entries, which exclude the generation.
 
 use std::fs::File;
 use std::io::Read;
@@ -22,6 +22,7 @@ const FILE_BYTES_MAX: usize = FULL_BYTES + record::BODY_BYTES_MAX + 1024;
 
 const _: () = assert!(((FULL_BYTES / record::HEADER_BYTES) as u64) < DIRECTORY_ENTRIES);
 
+/// The header of a file of entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     cluster: ClusterId,

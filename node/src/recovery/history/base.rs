@@ -1,7 +1,4 @@
 //! [`Base`]: the state at which a replay begins.
-//!
-//! A snapshot's *mark* names its last entry, and the membership as of that entry. The *origin* is
-//! the cluster ID, with the digest of the cluster's initial state.
 
 use std::fmt;
 use std::io::{self, BufReader, Read};
@@ -107,6 +104,7 @@ pub(crate) fn read_snapshot(snapshot: Arc<dyn SnapshotReader>, offset: u64) -> i
     BufReader::with_capacity(SNAPSHOT_CHUNK_BYTES_MAX, SnapshotBytes { snapshot, offset })
 }
 
+/// A sequential reader of a snapshot.
 struct SnapshotBytes {
     snapshot: Arc<dyn SnapshotReader>,
     offset: u64,
