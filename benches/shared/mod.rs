@@ -5,11 +5,11 @@
 pub mod clients;
 #[cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
 pub mod clusters;
-#[path = "../../tests/support/median.rs"]
+#[path = "../../tests/base/src/median.rs"]
 pub mod median;
 #[cfg(all(feature = "__engine", feature = "tcp", feature = "file"))]
 pub mod member;
-#[path = "../../tests/support/benchmark_process.rs"]
+#[path = "../../tests/base/src/benchmark_process.rs"]
 pub mod process;
 pub mod sink;
 #[cfg(feature = "file")]

@@ -39,7 +39,7 @@ mod kv {
     pub(crate) mod store;
 }
 mod load;
-#[path = "../../extensions/cli/src/paced.rs"]
+#[path = "../../support/durable/src/paced.rs"]
 mod paced;
 mod process;
 mod state;

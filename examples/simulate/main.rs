@@ -6,9 +6,9 @@
 
 mod campaign;
 mod failure;
-#[path = "../../tests/simulation/files.rs"]
+#[path = "../../tests/support/simulation/node_files.rs"]
 mod files;
-#[path = "../../tests/simulation/options.rs"]
+#[path = "../../tests/support/simulation/node_options.rs"]
 #[allow(dead_code, reason = "the tests use the rest")]
 mod options;
 mod page;

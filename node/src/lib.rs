@@ -83,7 +83,7 @@ mod start_checks;
 mod starting_machine;
 #[cfg(all(test, target_os = "linux"))]
 #[allow(unreachable_pub, reason = "shared with other crates")]
-#[path = "../../tests/support/strace.rs"]
+#[path = "../../tests/base/src/strace.rs"]
 mod strace;
 mod system_clock;
 mod timer;

@@ -2,7 +2,7 @@
 //! backends that the suites must reject.
 
 mod broken;
-#[path = "../groups/services/counters.rs"]
+#[path = "../support/counters.rs"]
 mod counters;
 mod engines_and_machines;
 mod reopenable_log;

@@ -1,9 +1,9 @@
 //! Tests that each property of the simulator of hosts detects a seeded bug while all other
 //! properties are disabled.
 
-#[path = "../groups/files.rs"]
+#[path = "../support/simulation/host_files.rs"]
 pub(crate) mod files;
-#[path = "../groups/options.rs"]
+#[path = "../support/simulation/host_options.rs"]
 mod options;
 
 use quorate::Raft;

@@ -15,9 +15,9 @@ mod hosted;
 mod incarnations;
 #[cfg(feature = "file")]
 mod older_copy;
-#[path = "../simulation/options.rs"]
+#[path = "../support/simulation/node_options.rs"]
 mod options;
-#[path = "../groups/services/programs.rs"]
+#[path = "../support/simulation/job_programs.rs"]
 #[allow(dead_code, reason = "the seeded bugs need only the program on disk")]
 mod programs;
 mod services;

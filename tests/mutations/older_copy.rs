@@ -5,7 +5,7 @@ use quorate::Raft;
 use quorate_mutation::mutate;
 use quorate_testkit::simulator::{Faults, Plan, Run};
 
-#[path = "../simulation/files.rs"]
+#[path = "../support/simulation/node_files.rs"]
 mod files;
 
 const SEEDS: u64 = 60;

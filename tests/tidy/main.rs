@@ -3,7 +3,7 @@
 //! `deny.toml` have the other rules.
 
 mod dependencies;
-#[path = "../support/generated.rs"]
+#[path = "../base/src/generated.rs"]
 #[allow(dead_code, reason = "the package `tests` uses the rest")]
 pub mod generated;
 mod hidden_items;

@@ -6,7 +6,7 @@
 
 #[cfg(target_os = "linux")]
 pub mod cluster;
-#[path = "../../../tests/support/benchmark_process.rs"]
+#[path = "../../../tests/base/src/benchmark_process.rs"]
 pub mod process;
 pub mod wal;
 

@@ -11,7 +11,7 @@ mod damage;
 mod durability;
 mod fat;
 #[allow(unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/support/files.rs"]
+#[path = "../../../tests/base/src/files.rs"]
 mod files;
 mod full_disk;
 mod fuzz;
@@ -33,7 +33,7 @@ mod restarts;
 mod reuse;
 mod scrub;
 #[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
-#[path = "../../../tests/support/small_disk.rs"]
+#[path = "../../../tests/base/src/small_disk.rs"]
 mod small_disk;
 mod smb;
 mod snapshot_room;
@@ -41,5 +41,5 @@ mod snapshots;
 mod submit_and_wait;
 mod validation;
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/support/wait.rs"]
+#[path = "../../../tests/base/src/wait.rs"]
 mod wait;

@@ -41,7 +41,7 @@ mod reserve;
 mod space;
 #[cfg(all(test, target_os = "linux"))]
 #[allow(unreachable_pub, reason = "shared with other crates")]
-#[path = "../../../tests/support/strace.rs"]
+#[path = "../../../tests/base/src/strace.rs"]
 mod strace;
 mod sync;
 

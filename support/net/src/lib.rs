@@ -29,7 +29,7 @@ mod accept_loop;
 mod audit;
 #[cfg(all(test, feature = "tls"))]
 #[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
-#[path = "../../../tests/support/authority.rs"]
+#[path = "../../../tests/base/src/authority.rs"]
 mod authority;
 mod budget;
 mod byte_stream;

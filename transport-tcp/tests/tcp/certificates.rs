@@ -2,7 +2,7 @@
 //! the cause.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/support/authority.rs"]
+#[path = "../../../tests/base/src/authority.rs"]
 mod authority;
 
 use std::net::SocketAddr;

@@ -23,5 +23,5 @@ mod reconnects;
 mod secrets;
 mod streams;
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/support/wait.rs"]
+#[path = "../../../tests/base/src/wait.rs"]
 mod wait;

@@ -1,7 +1,7 @@
 //! Tests of the transport on connections that the service supplies and dials.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/support/duplex_network.rs"]
+#[path = "../../../tests/base/src/duplex_network.rs"]
 mod duplex_network;
 
 use std::future::pending;

@@ -5,7 +5,7 @@
 //! set. Snapshots are off, which favours hiqlite: by default it copies its whole database
 //! every 10,000 transactions. `--snapshot-every 10000` restores that.
 
-#[path = "../../../shared/accounts.rs"]
+#[path = "../../../../tests/base/src/sqlite_accounts.rs"]
 mod accounts;
 
 use std::fs::{self, File};

@@ -3,7 +3,7 @@
 
 #![allow(clippy::cast_precision_loss, reason = "approximate values suffice")]
 
-#[path = "../../../../benches/shared/accounts.rs"]
+#[path = "../../../../tests/base/src/sqlite_accounts.rs"]
 mod accounts;
 mod cluster;
 

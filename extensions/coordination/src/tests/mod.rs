@@ -6,7 +6,7 @@
 //! `QUORATE_SEEDS=7..8` repeats a single seed.
 
 mod bugs;
-#[path = "../../../../tests/simulation/files.rs"]
+#[path = "../../../../tests/support/simulation/node_files.rs"]
 mod files;
 mod holders;
 pub(crate) mod model;

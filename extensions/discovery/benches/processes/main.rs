@@ -6,10 +6,10 @@
 
 mod machine;
 #[allow(unreachable_pub, reason = "shared with other benchmarks")]
-#[path = "../../../../tests/support/median.rs"]
+#[path = "../../../../tests/base/src/median.rs"]
 mod median;
 #[allow(dead_code, unreachable_pub, reason = "shared with other benchmarks")]
-#[path = "../../../../tests/support/benchmark_process.rs"]
+#[path = "../../../../tests/base/src/benchmark_process.rs"]
 mod process;
 mod relay;
 

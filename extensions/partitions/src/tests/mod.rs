@@ -9,7 +9,7 @@ mod backups;
 mod balancing;
 mod bugs;
 mod disasters;
-#[path = "../../../../tests/groups/files.rs"]
+#[path = "../../../../tests/support/simulation/host_files.rs"]
 mod files;
 mod hosts;
 mod leaderless;

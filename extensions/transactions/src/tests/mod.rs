@@ -8,7 +8,7 @@ mod clients;
 mod clocks;
 mod contention;
 mod faulty_route;
-#[path = "../../../../tests/groups/files.rs"]
+#[path = "../../../../tests/support/simulation/host_files.rs"]
 mod files;
 mod get_many;
 mod history;
@@ -16,7 +16,7 @@ mod lagging;
 mod lock_recovery;
 mod memory;
 mod model;
-#[path = "../../../partitions/src/tests/nemesis.rs"]
+#[path = "../../../../tests/support/simulation/nemesis.rs"]
 mod nemesis;
 mod progress;
 mod remote;

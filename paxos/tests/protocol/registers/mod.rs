@@ -5,7 +5,7 @@ mod acceptors;
 mod admission;
 mod cluster;
 mod disks;
-#[path = "../../simulated/member.rs"]
+#[path = "member.rs"]
 mod member;
 mod proposers;
 mod retries;

@@ -12,7 +12,7 @@ use self::captured_log::CapturedLog;
 use super::fixture::{Member, Reply, Setup, exchange, request};
 use crate::gateway::access::Access;
 
-#[path = "../../../../../support/net/src/captured_log.rs"]
+#[path = "../../../../../tests/base/src/captured_log.rs"]
 mod captured_log;
 
 const READER: &str = "the-secret-of-the-readers";

@@ -2,7 +2,7 @@
 //! certificates.
 
 #[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../../../tests/support/authority.rs"]
+#[path = "../../../../../tests/base/src/authority.rs"]
 mod authority;
 
 use quorate_net::ByteStream;

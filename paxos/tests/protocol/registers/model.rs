@@ -9,7 +9,7 @@
 //! QUORATE_BALLOTS=3 cargo test --profile proof -p quorate-paxos --test model -- --ignored --nocapture
 //! ```
 
-#[path = "../simulated/member.rs"]
+#[path = "member.rs"]
 mod member;
 mod state;
 
