@@ -6,20 +6,20 @@ use std::path::Path;
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use benches::Failure;
+use benches::median::median;
+use benches::process::{Process, number};
 use quorate::admin::{AdminClient, EngineKind};
 use quorate::archive::{Archive, Archiver, ArchiverConfig, ArchiverEvent};
 use quorate::changes::ChangePosition;
 use quorate::machine::Index;
 use quorate::offline::{NewMember, Until, restore_until};
 use quorate::{NodeId, Raft};
+use quorate_kv::internal::Store;
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
-use crate::store::Store;
 use crate::{Plan, backup};
-use benches::Failure;
-use benches::median::median;
-use benches::process::{Process, number};
 
 /// The rate of writes at which the lag is measured.
 const LAG_WRITES_PER_SECOND: u64 = 10_000;

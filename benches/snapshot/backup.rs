@@ -9,15 +9,16 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use benches::Failure;
+use benches::process::{Process, memory};
 use futures::future::join;
 use quorate::admin::AdminClient;
+use quorate_durable::internal::{PIECE_BYTES, store_paced};
 use quorate_tests::ports::free_ports;
 use tokio::io::duplex;
 
+use crate::Plan;
 use crate::file_transfer::FileTransfer;
-use crate::{Plan, paced};
-use benches::Failure;
-use benches::process::{Process, memory};
 
 /// Time for which the clients write before and after the measured operation.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -131,10 +132,10 @@ fn back_up(address: &str, file: &Path) -> Result<(), Failure> {
         .build()?
         .block_on(async {
             let admin = AdminClient::remote("snapshot", [address], None);
-            let (to, from) = duplex(paced::PIECE_BYTES);
+            let (to, from) = duplex(PIECE_BYTES);
             let (sent, stored) = join(
                 admin.backup(to),
-                paced::store(from, File::create(file)?.into()),
+                store_paced(from, File::create(file)?.into()),
             )
             .await;
             stored?;

@@ -4,15 +4,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use benches::Failure;
 use futures::future::join_all;
 use hdrhistogram::Histogram;
 use quorate::Node;
+use quorate_kv::internal::Store;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use crate::state::State;
-use crate::store::Store;
-use benches::Failure;
 
 /// Interval at which writes are issued.
 const TICK: Duration = Duration::from_millis(1);

@@ -22,25 +22,7 @@ mod archive;
 mod backup;
 mod cluster;
 mod file_transfer;
-#[allow(
-    dead_code,
-    unused_imports,
-    unreachable_pub,
-    reason = "the benchmark uses only the store, not the server around it"
-)]
-#[path = "../../extensions/kv/src/state"]
-mod kv {
-    pub(crate) mod command;
-    pub(crate) mod expiry;
-    pub(crate) mod glob;
-    pub(crate) mod integer;
-    pub(crate) mod keyspace;
-    pub(crate) mod snapshot;
-    pub(crate) mod store;
-}
 mod load;
-#[path = "../../support/durable/src/paced.rs"]
-mod paced;
 mod process;
 mod state;
 
@@ -48,7 +30,6 @@ use benches::Failure;
 use benches::median::median;
 use benches::process::number;
 use cluster::{Cluster, Transfer};
-use kv::{command, store};
 use state::State;
 
 /// The parameters from the command line.

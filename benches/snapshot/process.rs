@@ -6,24 +6,23 @@ use std::io::stdin;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use benches::Failure;
+use benches::process::{memory, peers as peers_of, requests, respond};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use quorate::client::{ClientAccess, Permission};
 use quorate::config::{ClientListenerConfig, TcpConfig};
 use quorate::machine::{Index, LogTime, Snapshot};
 use quorate::{
-    ApplyContext, ClientListener, FileLog, Node, NodeConfig, NodeId, Queryable, Raft, ReadLevel,
-    StateMachine, Tcp,
+    ApplyContext, ClientListener, FileLog, Node, NodeConfig, NodeId, Raft, ReadLevel, StateMachine,
+    Tcp,
 };
+use quorate_kv::internal::{Command, Step, Store};
+use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-use crate::command::{Command, Step};
 use crate::load::{Load, LoadSummary};
 use crate::state::State;
-use crate::store::Store;
-use benches::Failure;
-use benches::process::{memory, peers as peers_of, requests, respond};
-use tokio::net::TcpListener;
 
 /// Number of commands in flight while the state is filled.
 const FILL_IN_FLIGHT: usize = 16;
@@ -132,14 +131,6 @@ async fn start(
         builder
     };
     Ok(builder.start()?)
-}
-
-/// Required by `ClientListener`, which this benchmark uses only for backups.
-impl Queryable for Store {
-    type Query = ();
-    type Answer = ();
-
-    fn query(&self, (): ()) {}
 }
 
 /// A member that serves the requests of the parent process.
@@ -287,7 +278,7 @@ impl MemberServer {
         loop {
             match self
                 .node
-                .read_at(ReadLevel::AtLeast(index), |store| store.keys.len())
+                .read_at(ReadLevel::AtLeast(index), |store| store.counts().0)
                 .await
             {
                 Ok(keys) => return Ok(keys),

@@ -4,10 +4,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bytes::Bytes;
-
-use crate::command::{Command, Condition, Lifetime, Set, SetAnswer, Step};
 use benches::Failure;
+use bytes::Bytes;
+use quorate_kv::internal::{Command, Condition, Lifetime, Set, SetAnswer, Step};
 
 /// The number of keys in the state, and the size of each value.
 #[derive(Clone, Copy)]

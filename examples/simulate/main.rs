@@ -6,11 +6,6 @@
 
 mod campaign;
 mod failure;
-#[path = "../../tests/support/simulation/node_files.rs"]
-mod files;
-#[path = "../../tests/support/simulation/node_options.rs"]
-#[allow(dead_code, reason = "the tests use the rest")]
-mod options;
 mod page;
 
 use std::path::PathBuf;
@@ -20,6 +15,8 @@ use clap::{Parser, ValueEnum};
 use quorate::NodeId;
 use quorate::engine::Engine;
 use quorate_testkit::simulator::{FAULT_KINDS, Plan, Run};
+use quorate_tests::simulation::node_files::Files;
+use quorate_tests::simulation::node_options;
 
 /// Simulates clusters with injected faults, and checks every step.
 #[derive(Parser, Clone)]
@@ -115,7 +112,7 @@ impl Arguments {
 
     fn run(&self, plan: &Plan) -> Run {
         if self.on_files(plan.seed) {
-            return Run::of(*plan).on(|_, seed| files::Files::new(seed));
+            return Run::of(*plan).on(|_, seed| Files::new(seed));
         }
         if self.degraded {
             return Run::of(*plan).degraded();
@@ -125,7 +122,7 @@ impl Arguments {
 
     /// Returns a function that gives the engine options of each node.
     fn options<E: Engine>(&self, plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {
-        options::draw::<E>(plan, self.degraded)
+        node_options::draw::<E>(plan, self.degraded)
     }
 }
 

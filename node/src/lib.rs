@@ -81,10 +81,6 @@ mod shared_memory_log;
 mod start;
 mod start_checks;
 mod starting_machine;
-#[cfg(all(test, target_os = "linux"))]
-#[allow(unreachable_pub, reason = "shared with other crates")]
-#[path = "../../tests/base/src/strace.rs"]
-mod strace;
 mod system_clock;
 mod timer;
 mod worker;

@@ -2,8 +2,6 @@
 //! backends that the suites must reject.
 
 mod broken;
-#[path = "../support/counters.rs"]
-mod counters;
 mod engines_and_machines;
 mod reopenable_log;
 mod services;

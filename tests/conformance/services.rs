@@ -2,9 +2,8 @@
 //! timers or a database.
 
 use quorate_testkit::conformance::{self, disk_state_machine, state_machine};
+use quorate_tests::counters::{Counters, Defect};
 use quorate_tests::jobs::{Command, DiskJobs, Flaw, Jobs};
-
-use crate::conformance::counters::{Counters, Defect};
 
 fn commands() -> Vec<Command> {
     (0..40)

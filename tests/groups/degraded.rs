@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use quorate::engine::Engine;
 use quorate_testkit::groups::{Plan, run_degraded};
 use quorate_testkit::requested_seeds;
-
-use crate::files::Files;
-use crate::options;
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::host_options;
 
 const MARKS: [&str; 3] = [
     "requests in time",
@@ -24,7 +23,7 @@ fn writes_on_healthy_hosts_succeed_in_time<E: Engine>() {
         plan.setup.tells = std::env::var_os("QUORATE_TELL").is_some();
         // Snapshots free the segments of the shared log.
         plan.config = plan.config.snapshot_every_entries(40).keep_bytes(2 << 10);
-        match run_degraded::<E, _>(&plan, Files::new, options::of::<E>(&plan)) {
+        match run_degraded::<E, _>(&plan, Files::new, host_options::of::<E>(&plan)) {
             Ok(report) => marks.extend(report.counts.into_keys()),
             Err(_) => failures.push(seed),
         }

@@ -7,8 +7,7 @@ use std::ops::Range;
 use quorate::engine::Engine;
 use quorate_testkit::incarnations::{Failed, Plan, Report, run};
 use quorate_testkit::requested_seeds;
-
-use crate::files::Files;
+use quorate_tests::simulation::host_files::Files;
 
 /// The coverage marks that a large sample must hit.
 const EVENTS: [&str; 14] = [

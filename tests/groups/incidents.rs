@@ -12,9 +12,8 @@ use quorate::{NodeId, ReadLevel};
 use quorate_consensus_api::{Frame, Generation, Lane, Transport};
 use quorate_testkit::groups::{Cluster, Plan};
 use quorate_testkit::hosts::NetworkFaults;
-
-use crate::files::Files;
-use crate::options;
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::host_options;
 
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 /// The longest election timeout.
@@ -23,14 +22,14 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const LATENCY_MAX: Duration = Duration::from_millis(30);
 
 pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
-    let options = options::of::<E>(&plan);
+    let options = host_options::of::<E>(&plan);
     Cluster::start(plan, Files::new, options)
 }
 
 /// Starts a cluster whose logs have large segments, so that the storage seldom requests a
 /// compaction.
 pub(crate) fn start_with_large_segments<E: Engine>(plan: Plan) -> Cluster<E> {
-    let options = options::of::<E>(&plan);
+    let options = host_options::of::<E>(&plan);
     let groups = plan.groups.len() as u64;
     let large_segments = |seed| {
         let mut files = Files::new(seed);

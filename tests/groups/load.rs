@@ -7,8 +7,8 @@ use quorate::engine::Engine;
 use quorate::{Error, NodeId};
 use quorate_testkit::groups::{Cluster, Plan};
 use quorate_testkit::hosts::{Fault, Task};
+use quorate_tests::simulation::host_files::Files;
 
-use crate::files::Files;
 use crate::incidents::{
     HEARTBEAT, LATENCY_MAX, TIMEOUT, await_quiescence, start, start_with_large_segments,
 };

@@ -14,13 +14,11 @@ macro_rules! with_leaders {
 }
 
 mod degraded;
-mod files;
 mod incarnations;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod incidents;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod load;
-mod options;
 mod placement;
 mod seeds;
 mod services;

@@ -10,9 +10,8 @@ use quorate::host::Host;
 use quorate::runtime::{MoveReason, Node, PlacementReason, PlacementStatus, Role};
 use quorate::{NodeConfig, NodeId};
 use quorate_testkit::hosts::{Boot, BootError, Setup, Simulation};
+use quorate_tests::simulation::host_files::Files;
 use quorate_tests::sum::Sum;
-
-use crate::files::Files;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// A group whose first leader is node 1, in clusters of three and of five.

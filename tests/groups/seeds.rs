@@ -16,9 +16,8 @@ use quorate::engine::Engine;
 use quorate_testkit::groups::{Failed, Plan, Property, Report, absent, run, run_recorded, shrink};
 use quorate_testkit::recording::Recording;
 use quorate_testkit::requested_seeds;
-
-use crate::files::Files;
-use crate::options;
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::host_options;
 
 /// Maximum number of runs for shrinking one seed.
 const SHRINK_RUNS_MAX: u64 = 200;
@@ -37,7 +36,7 @@ fn plan(seed: u64) -> Plan {
 }
 
 fn run_plan<E: Engine>(plan: &Plan) -> Result<Report, Failed> {
-    run::<E, _>(plan, Files::new, options::of::<E>(plan))
+    run::<E, _>(plan, Files::new, host_options::of::<E>(plan))
 }
 
 /// Shrinks a failing seed, and writes the page of the shrunk run into `directory`.
@@ -46,7 +45,7 @@ fn write_page<E: Engine>(seed: u64, failed: Failed, directory: &Path) {
         run_plan::<E>(plan).err()
     });
     let plan = &shrunk.plan;
-    let options = options::of::<E>(&shrunk.plan);
+    let options = host_options::of::<E>(&shrunk.plan);
     let (_, mut recording) = run_recorded::<E, _>(
         plan,
         Files::new,

@@ -10,9 +10,8 @@ use quorate_testkit::Random;
 use quorate_testkit::groups::{Failed, GroupFault, Plan, Property, run, run_recorded, shrink};
 use quorate_testkit::hosts::{Disk, DiskFault, Fault};
 use quorate_testkit::recording::{Kind, Recording};
-
-use crate::files::Files;
-use crate::options;
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::host_options;
 
 /// A disk with a bug: it loses all data when its process is killed.
 struct WipedOnKill(Files);
@@ -61,7 +60,7 @@ fn plan_with_kills() -> Plan {
 }
 
 fn failure(plan: &Plan) -> Option<Failed> {
-    run::<Raft, _>(plan, buggy_disk, options::of::<Raft>(plan)).err()
+    run::<Raft, _>(plan, buggy_disk, host_options::of::<Raft>(plan)).err()
 }
 
 #[test]
@@ -113,7 +112,7 @@ fn recording_failing_run_ends_with_the_violation() {
     let (result, recording) = run_recorded::<Raft, _>(
         &plan,
         buggy_disk,
-        options::of::<Raft>(&plan),
+        host_options::of::<Raft>(&plan),
         failed.group,
         Recording::default(),
     );
@@ -135,7 +134,7 @@ fn recording_failing_run_ends_with_the_violation() {
 fn recording_passing_run_is_complete_and_changes_nothing() {
     let mut plan = Plan::quiet(2, 3, 2);
     (plan.faults, plan.duration) = (vec![Fault::Partition], Duration::from_secs(10));
-    let options = || options::of::<Raft>(&plan);
+    let options = || host_options::of::<Raft>(&plan);
     let (result, recording) = run_recorded::<Raft, _>(
         &plan,
         Files::new,
@@ -177,7 +176,7 @@ fn page_failing_run_opens_at_the_violation() {
     let (_, recording) = run_recorded::<Raft, _>(
         &plan,
         buggy_disk,
-        options::of::<Raft>(&plan),
+        host_options::of::<Raft>(&plan),
         None,
         Recording::default(),
     );

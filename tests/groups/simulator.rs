@@ -15,8 +15,7 @@ use quorate_storage_file::{GroupLog, SharedFileLog};
 use quorate_testkit::hosts::{
     Boot, BootError, Fault, NetworkFaults, Setup, SimulatedTransport, Simulation, WALL_START,
 };
-
-use crate::files::Files;
+use quorate_tests::simulation::host_files::Files;
 
 const SECOND: Duration = Duration::from_secs(1);
 

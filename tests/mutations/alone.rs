@@ -6,8 +6,7 @@ use quorate::{MultiPaxos, Raft};
 use quorate_mutation::mutate;
 use quorate_testkit::checkers::CHECKERS;
 use quorate_testkit::simulator::{Plan, Run};
-
-use crate::options;
+use quorate_tests::simulation::node_options;
 
 /// A checker, a seeded bug, and the property that the checker reports.
 type Row = (&'static str, &'static str, &'static str);
@@ -54,7 +53,7 @@ fn reported<E: Engine>((checker, bug, _): Row, seed: u64) -> Option<&'static str
     mutate(Some(bug));
     let ran = Run::of(plan)
         .watched_by(checker)
-        .go_with::<E>(options::of::<E>(&plan));
+        .go_with::<E>(node_options::of::<E>(&plan));
     mutate(None);
     ran.err().map(|failed| failed.0.property)
 }

@@ -7,9 +7,8 @@ use quorate::{MultiPaxos, Raft};
 use quorate_mutation::mutate;
 use quorate_testkit::groups::{self, Property};
 use quorate_testkit::simulator::{DEGRADED_CASES, Plan, Run};
-
-use crate::hosted::files::Files;
-use crate::options;
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::node_options;
 
 const IN_TIME: &str = "with a healthy majority, requests succeed in time";
 const KEEPS_LEADER: &str = "leadership moves only from a leader that is worse off";
@@ -55,7 +54,7 @@ pub(crate) fn failure(bug: &'static str, seed: u64) -> Option<(&'static str, &'s
 fn failure_on<E: Engine>(bug: &'static str, seed: u64) -> Option<(&'static str, &'static str)> {
     let plan = Plan::degraded(seed);
     mutate(Some(bug));
-    let options = options::draw::<E>(&plan, true);
+    let options = node_options::draw::<E>(&plan, true);
     let ran = Run::of(plan).degraded().go_with::<E>(options);
     mutate(None);
     Some((E::NAME.0, ran.err()?.0.property))

@@ -1,14 +1,11 @@
 //! Tests that each property of the simulator of hosts detects a seeded bug while all other
 //! properties are disabled.
 
-#[path = "../support/simulation/host_files.rs"]
-pub(crate) mod files;
-#[path = "../support/simulation/host_options.rs"]
-mod options;
-
 use quorate::Raft;
 use quorate_mutation::mutate;
 use quorate_testkit::groups::{Failed, Plan, Property, run};
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::host_options;
 
 /// Each property, with a seeded bug that violates it. No seeded bug violates only `Deadlines`;
 /// `tests/groups/incidents.rs` tests that property.
@@ -40,7 +37,7 @@ pub(crate) fn failure(
     let mut plan = Plan::drawn(seed);
     plan.watched_by = watched_by;
     mutate(Some(bug));
-    let ran = run::<Raft, _>(&plan, files::Files::new, options::of::<Raft>(&plan));
+    let ran = run::<Raft, _>(&plan, Files::new, host_options::of::<Raft>(&plan));
     mutate(None);
     ran.err()
 }

@@ -4,8 +4,7 @@
 use quorate::Raft;
 use quorate_mutation::mutate;
 use quorate_testkit::incarnations::{Failed, Plan, Property, run};
-
-use crate::hosted::files::Files;
+use quorate_tests::simulation::host_files::Files;
 
 /// Each property, with a seeded bug that violates it.
 const ROWS: [(Property, &str); 6] = [

@@ -15,11 +15,6 @@ mod hosted;
 mod incarnations;
 #[cfg(feature = "file")]
 mod older_copy;
-#[path = "../support/simulation/node_options.rs"]
-mod options;
-#[path = "../support/simulation/job_programs.rs"]
-#[allow(dead_code, reason = "the seeded bugs need only the program on disk")]
-mod programs;
 mod services;
 mod simulated;
 mod table;

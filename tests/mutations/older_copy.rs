@@ -4,9 +4,7 @@
 use quorate::Raft;
 use quorate_mutation::mutate;
 use quorate_testkit::simulator::{Faults, Plan, Run};
-
-#[path = "../support/simulation/node_files.rs"]
-mod files;
+use quorate_tests::simulation::node_files::Files;
 
 const SEEDS: u64 = 60;
 
@@ -25,9 +23,7 @@ fn simulator_on_files_detects_accepted_older_copy() {
             nodes: Some(3),
             faults: Some(faults),
         };
-        let ran = Run::of(plan)
-            .on(|_, seed| files::Files::new(seed))
-            .go::<Raft>();
+        let ran = Run::of(plan).on(|_, seed| Files::new(seed)).go::<Raft>();
         ran.err().map(|failed| failed.0.property)
     };
     let first = |bug| {

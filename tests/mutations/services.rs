@@ -3,9 +3,9 @@
 
 use quorate::Raft;
 use quorate_mutation::mutate;
+use quorate_tests::simulation::job_programs::on_disk;
 
 use crate::catalogue::OF_SERVICES;
-use crate::programs::on_disk;
 
 /// Parts of the causes of failures, each with the property that it belongs to.
 const PROPERTIES: [(&str, &str); 5] = [

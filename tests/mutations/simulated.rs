@@ -4,9 +4,10 @@ use quorate::engine::Engine;
 use quorate::{MultiPaxos, Raft};
 use quorate_mutation::mutate;
 use quorate_testkit::simulator::{Plan, Run};
+use quorate_tests::simulation::node_options;
 
 use crate::catalogue::Mutation;
-use crate::{degraded, hosted, incarnations, options, services};
+use crate::{degraded, hosted, incarnations, services};
 
 /// Number of events in the fault phase of each seed.
 const STEPS: u64 = 3000;
@@ -61,7 +62,7 @@ fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, Stri
         nodes: None,
         faults: None,
     };
-    let ran = Run::of(plan).go_with::<E>(options::of::<E>(&plan));
+    let ran = Run::of(plan).go_with::<E>(node_options::of::<E>(&plan));
     mutate(None);
     let (violation, _) = *ran.err()?;
     let message = if violation.property == "an assertion" {

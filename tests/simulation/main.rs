@@ -5,8 +5,6 @@
 //! `cargo run --release --example simulate` runs any number of seeds. Add a seed that fails there
 //! to `regressions`. `docs/dev/testing.md` describes how to debug a seed.
 
-mod files;
-mod options;
 mod recording;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod regressions;
@@ -16,6 +14,8 @@ use std::time::{Duration, Instant};
 
 use quorate::engine::Engine;
 use quorate_testkit::simulator::{Faults, Plan, Report, Run, absent, run};
+use quorate_tests::simulation::node_files::Files;
+use quorate_tests::simulation::node_options;
 
 /// Minimum number of seeds. More seeds run while time is left.
 const SEEDS_MIN: u64 = 100;
@@ -37,14 +37,14 @@ fn in_model<E: Engine>(plan: &Plan) -> Report {
 
 fn on_files<E: Engine>(plan: &Plan) -> Report {
     finish::<E>(
-        Run::of(*plan).on(|_, seed| files::Files::new(seed)),
+        Run::of(*plan).on(|_, seed| Files::new(seed)),
         plan,
         " --files",
     )
 }
 
 fn finish<E: Engine>(mut run: Run, plan: &Plan, option: &str) -> Report {
-    run.go_with::<E>(options::of::<E>(plan)).unwrap_or_else(|failed| {
+    run.go_with::<E>(node_options::of::<E>(plan)).unwrap_or_else(|failed| {
         panic!(
             "{plan:?} on {}: {}: {}\nto reproduce a plan with drawn faults: cargo run --release --example simulate --all-features -- --engine {} --from {} --seeds 1 --steps {}{option}",
             E::NAME, failed.0.property, failed.0.what, E::NAME, plan.seed, plan.steps

@@ -1,8 +1,6 @@
 //! [`Counters`]: a state machine with a defect that the simulator or a conformance suite must
 //! report.
 
-#![allow(dead_code, reason = "each suite uses some of the defects")]
-
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,8 +9,10 @@ use std::time::SystemTime;
 use quorate::machine::{Failure, Index, LogTime, Member, SerdeSnapshot, Snapshot};
 use quorate::{ApplyContext, StateMachine};
 
+/// A way in which [`Counters`] breaks the contract of a state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Defect {
+#[allow(missing_docs, reason = "the names describe the defects")]
+pub enum Defect {
     BatchPanics,
     AppliedPanics,
     OmitsResponse,
@@ -30,14 +30,16 @@ pub(crate) enum Defect {
 }
 
 /// Counters by key, with only `apply_batch`. The responses and the snapshots have hash order.
-pub(crate) struct Counters {
+pub struct Counters {
     defect: Option<Defect>,
-    pub(crate) counts: HashMap<u64, u64>,
+    /// The counter of each key.
+    pub counts: HashMap<u64, u64>,
     commands: u64,
 }
 
 impl Counters {
-    pub(crate) fn new(defect: Option<Defect>) -> Self {
+    /// Creates counters without keys.
+    pub fn new(defect: Option<Defect>) -> Self {
         Self {
             defect,
             counts: HashMap::new(),
@@ -47,7 +49,7 @@ impl Counters {
 }
 
 /// A snapshot without a canonical encoding.
-pub(crate) struct Unordered(HashMap<u64, u64>);
+pub struct Unordered(HashMap<u64, u64>);
 
 impl Snapshot for Unordered {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {

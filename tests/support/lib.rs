@@ -1,16 +1,13 @@
 //! Shared support code for tests of whole clusters. The test suites are the other directories of
 //! `tests/`. `tests/Cargo.toml` lists the suites and the features that each requires.
 
-pub mod authority;
 pub mod browser;
 #[cfg(feature = "__engine")]
 mod cluster_setup;
-pub mod duplex_network;
+pub mod counters;
 pub mod engines;
 pub mod faulty_log;
-pub mod files;
 pub mod flag_reference;
-pub mod generated;
 pub mod http;
 pub mod jobs;
 #[cfg(target_os = "linux")]
@@ -25,10 +22,9 @@ pub mod programs;
 pub mod proxy;
 #[cfg(feature = "__engine")]
 pub mod selected;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 pub mod skewed_clock;
-pub mod small_disk;
-#[cfg(target_os = "linux")]
-pub mod strace;
 pub mod sum;
 #[cfg(feature = "tcp")]
 mod tcp_network;
@@ -37,19 +33,21 @@ mod test_cluster;
 #[cfg(feature = "tcp")]
 pub mod thin_network;
 pub mod virtual_clock;
-pub mod wait;
 pub mod watched;
 
 use std::path::Path;
 use std::time::Duration;
 
 use quorate::{Node, StateMachine};
+pub use quorate_test_base::files::copy_directory;
+#[cfg(target_os = "linux")]
+pub use quorate_test_base::strace;
+pub use quorate_test_base::{authority, duplex_network, files, generated, small_disk, wait};
 
 #[cfg(all(feature = "__engine", feature = "file"))]
 pub use crate::cluster_setup::short_segments;
 #[cfg(feature = "__engine")]
 pub use crate::cluster_setup::{ClusterSetup, NodeBuilder, lone_node};
-pub use crate::files::copy_directory;
 #[cfg(feature = "tcp")]
 pub use crate::tcp_network::TcpNetwork;
 #[cfg(feature = "__engine")]

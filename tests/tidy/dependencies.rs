@@ -1,13 +1,13 @@
 //! The allowed dependencies between crates. Engines, storage and transports interact only through
 //! the traits of `consensus-api`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use cargo_metadata::DependencyKind;
 use proc_macro2::{TokenStream, TokenTree};
 
 use crate::assert_none;
-use crate::tokens::{contains, inside, is, sequences, string};
+use crate::tokens::{contains, inside, is, sequences};
 use crate::tree::{Source, files, packages, root};
 
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed
@@ -151,7 +151,7 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 19] = [
+const LEAVES: [&str; 20] = [
     "quorate-tests",
     "released",
     "tidy",
@@ -159,6 +159,7 @@ const LEAVES: [&str; 19] = [
     "xtask",
     "benches",
     "quorate-network",
+    "quorate-test-base",
     "examples",
     "quorate-kv",
     "quorate-cli",
@@ -238,47 +239,20 @@ fn testkit_violation(source: &Source) -> Option<String> {
     })
 }
 
-/// Returns a violation if `user` is a file of an extension, and `used` is in `benches/`. Both paths
+/// Returns a violation if `user` is the manifest of an extension, and `used` is in `benches/`. Both paths
 /// are relative to the workspace root.
 fn benches_violation(user: &Path, used: &Path) -> Option<String> {
     if !user.starts_with("extensions") {
         return None;
     }
-    let mut resolved = PathBuf::new();
-    for part in used {
-        if part == ".." {
-            resolved.pop();
-        } else {
-            resolved.push(part);
-        }
-    }
-    if !resolved.starts_with("benches") {
+    if !used.starts_with("benches") {
         return None;
     }
     Some(format!(
         "{} uses {}; move what both need to tests/",
         user.display(),
-        resolved.display()
+        used.display()
     ))
-}
-
-/// Returns a violation for each file of `benches/` that an extension's `source` names by a relative
-/// path, as `#[path]` and `include!` do. Tests count too.
-fn included_benches(source: &Source) -> Vec<String> {
-    let file = Path::new(&source.path);
-    let tokens: Vec<_> = source
-        .text
-        .parse()
-        .into_iter()
-        .flat_map(TokenStream::into_iter)
-        .collect();
-    let mut violations = Vec::new();
-    for text in sequences(&tokens).iter().flatten().filter_map(string) {
-        if text.starts_with("../") {
-            violations.extend(benches_violation(file, &file.with_file_name(text)));
-        }
-    }
-    violations
 }
 
 /// Returns a violation for each `options!` struct in `source` that the facade does not export.
@@ -376,12 +350,6 @@ fn extensions_use_nothing_of_benches() {
             violations.extend(benches_violation(&manifest, &relative(used.as_std_path())));
         }
     }
-    for source in files("rs")
-        .iter()
-        .filter(|source| source.path.starts_with("extensions/"))
-    {
-        violations.extend(included_benches(source));
-    }
     assert_none(violations);
 }
 
@@ -394,13 +362,6 @@ fn extension_that_uses_benches_is_reported() {
         "extensions/kv/benches/main.rs"
     ));
     assert!(!is_reported("benches/Cargo.toml", "benches/shared/mod.rs"));
-
-    let including = |path| {
-        let text = format!("#[cfg(test)]\n#[path = \"{path}\"]\nmod median;");
-        included_benches(&Source::new("extensions/kv/src/lib.rs", &text))
-    };
-    assert_eq!(including("../../../benches/shared/median.rs").len(), 1);
-    assert!(including("../benches/median.rs").is_empty());
 }
 
 #[test]

@@ -3,9 +3,6 @@
 //! `deny.toml` have the other rules.
 
 mod dependencies;
-#[path = "../base/src/generated.rs"]
-#[allow(dead_code, reason = "the package `tests` uses the rest")]
-pub mod generated;
 mod hidden_items;
 mod import_cycles;
 mod incidents;

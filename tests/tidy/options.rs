@@ -5,8 +5,8 @@
 //! options of the type. Without names, it has all options of the type that no earlier table has.
 
 use proc_macro2::{TokenStream, TokenTree};
+use quorate_test_base::generated::assert_current;
 
-use crate::generated::assert_current;
 use crate::tokens::{inside, is, sequences, string};
 use crate::tree::{Source, files, page, root};
 

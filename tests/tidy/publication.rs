@@ -15,12 +15,7 @@ const LICENCES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
 const KEYWORDS_MAX: usize = 5;
 
 /// The texts that precede the path of a file that the compiler reads.
-const INCLUDES: [&str; 4] = [
-    "include!(\"",
-    "include_bytes!(\"",
-    "include_str!(\"",
-    "#[path = \"",
-];
+const INCLUDES: [&str; 3] = ["include!(\"", "include_bytes!(\"", "include_str!(\""];
 
 /// The attributes of items that no user of an archive compiles.
 const TEST_ONLY: [&str; 4] = [
@@ -223,7 +218,7 @@ fn relative_link_and_link_to_missing_file_are_reported() {
 
 #[test]
 fn file_outside_of_package_is_reported() {
-    let text = "include_str!(\"../a\");\ninclude_str!(\"../../b\");\n\n#[cfg(test)]\n#[path = \"../../c\"]\nmod c;\n";
+    let text = "include_str!(\"../a\");\ninclude_str!(\"../../b\");\n\n#[cfg(test)]\nconst C: &str = include_str!(\"../../c\");\n";
     assert_eq!(outside_files(&Source::new("src/lib.rs", text)), ["../../b"]);
     let script = Source::new("build.rs", "read(\"proto\"); read(\"../d\");");
     assert_eq!(outside_files(&script), ["../d"]);

@@ -1,5 +1,5 @@
-//! Rules for source files: a length limit, a module comment, a meaningful name, and seeded bugs on
-//! their own lines.
+//! Rules for source files: a length limit, a module comment, a meaningful name, no `path`
+//! attributes, and seeded bugs on their own lines.
 
 use crate::assert_none;
 use crate::tree::{Source, files};
@@ -43,6 +43,25 @@ fn name_violation(source: &Source) -> Option<String> {
             source.path
         )
     })
+}
+
+/// Rejects modules and code that are included from another file. Only the loom models need that:
+/// they compile files of the product against doubles.
+fn inclusion_violation(source: &Source) -> Option<String> {
+    let includes = |line: &str| {
+        let line = line.replace(' ', "");
+        let is_attribute = line.starts_with("#[") || line.starts_with("#![");
+        (is_attribute && (line.contains("[path=") || line.contains(",path=")))
+            || line.starts_with("include!(\"")
+    };
+    if source.path.starts_with("tests/loom/") {
+        return None;
+    }
+    let number = source.text.lines().position(includes)? + 1;
+    Some(format!(
+        "{}:{number}: includes a file by its path; move shared code to tests/base or tests/support",
+        source.path
+    ))
 }
 
 /// Returns true if a reader can skip any seeded bug in `line`: the bug is a whole `if` condition,
@@ -128,4 +147,21 @@ fn meaningless_name_is_reported() {
         assert!(name_violation(&Source::new(path, "")).is_some(), "{path}");
     }
     assert!(name_violation(&Source::new("src/utility_function.rs", "")).is_none());
+}
+
+#[test]
+fn no_file_is_included_by_path() {
+    assert_none(files("rs").iter().filter_map(inclusion_violation));
+}
+
+#[test]
+fn inclusion_by_path_is_reported_outside_of_loom() {
+    for text in [
+        "#[path = \"../a.rs\"]\nmod a;",
+        "mod a {\n    #[cfg_attr(test, path = \"b.rs\")]\n    mod b;\n}",
+        "include!(\"../a.rs\");",
+    ] {
+        assert!(inclusion_violation(&Source::new("src/lib.rs", text)).is_some());
+        assert!(inclusion_violation(&Source::new("tests/loom/src/main.rs", text)).is_none());
+    }
 }

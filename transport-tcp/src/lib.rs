@@ -84,9 +84,6 @@ mod decoder;
 mod dialer;
 mod dialled_process;
 mod frame;
-#[cfg(test)]
-#[path = "tests/fuzz.rs"]
-mod fuzz;
 mod handshake;
 mod hello;
 mod idle_timer;
@@ -102,6 +99,8 @@ mod refusal;
 mod registry;
 mod security;
 mod tcp;
+#[cfg(test)]
+mod tests;
 #[cfg(feature = "tls")]
 mod tls;
 

@@ -6,9 +6,6 @@
 
 #[cfg(target_os = "linux")]
 pub mod cluster;
-#[path = "../../../tests/base/src/benchmark_process.rs"]
-pub mod process;
 pub mod wal;
 
-/// An error that ends a benchmark.
-pub type Failure = Box<dyn std::error::Error + Send + Sync>;
+pub use quorate_test_base::{Failure, benchmark_process as process};

@@ -14,6 +14,7 @@ use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
 use quorate::internal::program_name;
+use quorate_durable::internal::{PIECE_BYTES, store_paced};
 use quorate_program::{Explain, Explanation};
 use serde_json::{Value, json};
 use tokio::fs::File;
@@ -24,7 +25,6 @@ use tokio::time::sleep;
 use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
-use crate::paced;
 use crate::target;
 use crate::text::{printable, printable_lines};
 
@@ -127,7 +127,7 @@ async fn receive(
     name: &str,
 ) -> Result<BackupInfo, Explanation> {
     let bar = spinner("the node takes a snapshot");
-    let (to, from) = duplex(paced::PIECE_BYTES);
+    let (to, from) = duplex(PIECE_BYTES);
     let to = WithProgress {
         inner: to,
         bar: bar.clone(),
@@ -139,7 +139,7 @@ async fn receive(
     };
     let (info, stored) = join(
         admin.backup_with(to, is_local, on_start),
-        paced::store(from, out),
+        store_paced(from, out),
     )
     .await;
     // Report a disk error first, because the client sees it only as a broken pipe.

@@ -14,7 +14,7 @@
 //! | `cluster_state`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
 //! | `upgrade` | show and finalize an upgrade |
-//! | `backup`, `target`, `paced` | write a backup |
+//! | `backup`, `target` | write a backup |
 //! | `archive` | keep, list and check a continuous archive |
 //! | `restore`, `recover`, `new_member`, `until` | create a cluster from a backup, a survivor or a past state |
 //! | `change_engine` | change the engine of a stopped node |
@@ -41,7 +41,6 @@ pub mod internal;
 mod members;
 mod new_member;
 mod options;
-mod paced;
 mod partitions;
 mod recover;
 mod restore;

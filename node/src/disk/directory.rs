@@ -211,6 +211,6 @@ impl Drop for OwnedDirectory {
 mod tests {
     #[test]
     fn state_directory_is_durable_on_any_file_system() {
-        crate::strace::check_directory_creation(|root| super::open(root).map(drop));
+        quorate_test_base::strace::check_directory_creation(|root| super::open(root).map(drop));
     }
 }

@@ -9,6 +9,7 @@ macro_rules! packet_predicates {
     };
 }
 
+mod acceptors;
 mod logs;
 mod messages;
 mod multi;

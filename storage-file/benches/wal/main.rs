@@ -10,8 +10,6 @@
 )]
 
 mod clock;
-#[allow(dead_code, reason = "the benchmark uses only some of the test helpers")]
-#[path = "../../tests/storage/harness.rs"]
 mod harness;
 mod raw;
 mod reopen;

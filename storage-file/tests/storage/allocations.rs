@@ -4,7 +4,6 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 #[allow(dead_code, reason = "these tests use only some of the helpers")]
-#[path = "storage/harness.rs"]
 mod harness;
 
 use std::alloc::System;

@@ -9,9 +9,9 @@ use quorate_storage_file::FileLog;
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::internal::faulty::Operation;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
+use quorate_test_base::wait::eventually_blocking;
 
 use crate::harness::*;
-use crate::wait::eventually_blocking;
 
 /// Blocks threads while it is closed. Clones share the state.
 #[derive(Clone, Default)]

@@ -10,10 +10,10 @@ use quorate_consensus_api::{Batch, DiskSpace, Index, LogStorage, WriteSeq};
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig};
+use quorate_test_base::small_disk::SmallDisk;
+use quorate_test_base::wait::eventually_blocking;
 
 use crate::harness::*;
-use crate::small_disk::SmallDisk;
-use crate::wait::eventually_blocking;
 
 fn one_entry_batch(index: u64) -> Batch {
     put([entry(index, 1, 500)])

@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use quorate_consensus_api::{Entry, Generation, LogSummary};
+use quorate_test_base::files::copy_directory;
 
-use crate::files::copy_directory;
 use crate::groups::host::{Host, write_groups};
 use crate::harness::*;
 use crate::snapshots;

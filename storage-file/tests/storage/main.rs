@@ -10,9 +10,6 @@ mod crashes;
 mod damage;
 mod durability;
 mod fat;
-#[allow(unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/base/src/files.rs"]
-mod files;
 mod full_disk;
 mod fuzz;
 mod golden;
@@ -32,14 +29,8 @@ mod removal;
 mod restarts;
 mod reuse;
 mod scrub;
-#[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
-#[path = "../../../tests/base/src/small_disk.rs"]
-mod small_disk;
 mod smb;
 mod snapshot_room;
 mod snapshots;
 mod submit_and_wait;
 mod validation;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/base/src/wait.rs"]
-mod wait;

@@ -10,10 +10,10 @@ use quorate_consensus_api::{Batch, DiskSpace, LogStorage, StorageError, WriteSeq
 use quorate_storage_file::FileLog;
 use quorate_storage_file::internal::faulty::{Failure, FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
+use quorate_test_base::wait::eventually_blocking;
 
 use crate::harness::*;
 use crate::snapshots;
-use crate::wait::eventually_blocking;
 
 /// A log with four recycled files, on a full disk.
 struct FullDisk {

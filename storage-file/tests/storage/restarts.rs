@@ -7,9 +7,9 @@ use quorate_consensus_api::{Batch, Index, LogStorage};
 use quorate_lock::lock;
 use quorate_storage_file::internal::faulty::{FaultPlan, Operation};
 use quorate_storage_file::internal::simulated::SimulatedDisk;
+use quorate_test_base::wait::eventually_blocking;
 
 use crate::harness::*;
-use crate::wait::eventually_blocking;
 
 /// Simulates a member in a crash loop, or a member that is restarted every night.
 #[test]

@@ -9,12 +9,12 @@ use futures::executor::block_on;
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_consensus_api::{Index, LogStorage, Op, Repair};
 use quorate_storage_file::{FileLog, FileLogConfig};
+use quorate_test_base::files::{flip_byte, flip_in_segment};
+use quorate_test_base::wait::eventually_blocking;
 use tempfile::tempdir;
 
-use crate::files::{flip_byte, flip_in_segment};
 use crate::groups::host::{mark, vote};
 use crate::harness::*;
-use crate::wait::eventually_blocking;
 
 /// Returns a configuration whose scrub runs continuously.
 fn scrubbing() -> FileLogConfig {

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{DiskSpace, IncomingSnapshot, LogStorage, StoreId, WriteSeq};
 use quorate_storage_file::{FileLog, FileLogConfig};
+use quorate_test_base::small_disk::SmallDisk;
+use quorate_test_base::wait::eventually_blocking;
 
 use crate::harness::{block_on, entry, open_at, poll, put};
-use crate::small_disk::SmallDisk;
 use crate::snapshots::{self, mark};
-use crate::wait::eventually_blocking;
 
 /// Runs `test` with a log on a disk of 4,000 KiB, whose reserve is 400 KiB. The test also gets a
 /// function that counts the unfinished snapshots.

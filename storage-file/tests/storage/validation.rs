@@ -7,8 +7,8 @@ use quorate_storage_file::disk::Volume;
 use quorate_storage_file::internal::faulty::FaultPlan;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_storage_file::{FileLog, FileLogConfig, RecoveryMode};
+use quorate_test_base::files::copy_directory;
 
-use crate::files::copy_directory;
 use crate::harness::*;
 use crate::snapshots;
 

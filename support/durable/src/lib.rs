@@ -37,12 +37,10 @@ mod error;
 pub mod internal;
 mod lock;
 mod names;
+#[cfg(feature = "tokio")]
+mod paced;
 mod reserve;
 mod space;
-#[cfg(all(test, target_os = "linux"))]
-#[allow(unreachable_pub, reason = "shared with other crates")]
-#[path = "../../../tests/base/src/strace.rs"]
-mod strace;
 mod sync;
 
 pub use error::Error;

@@ -132,7 +132,7 @@ mod tests {
 
     use super::*;
     #[cfg(target_os = "linux")]
-    use crate::strace;
+    use quorate_test_base::strace;
 
     /// Creates `directory`, and the file `vote` in it.
     fn save(directory: &Path, content: &[u8], access: Access) -> Result<(), Error> {

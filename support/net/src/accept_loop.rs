@@ -114,11 +114,11 @@ impl<T: Send + 'static> AcceptLoop<T> {
 mod tests {
     use std::time::Duration;
 
+    use quorate_test_base::captured_log::CapturedLog;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::time::timeout;
 
     use super::*;
-    use crate::captured_log::CapturedLog;
 
     /// The time is virtual, so this timeout expires only once all tasks wait.
     const IDLE: Duration = Duration::from_secs(1);

@@ -9,9 +9,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error};
 
-use crate::printable;
 use crate::tls::{self, Certificate, Source};
-use crate::{pem, x509};
+use crate::{pem, printable, x509};
 
 /// The validity periods of the certificates in a TLS configuration, and the first fault for which a
 /// peer would reject them.
@@ -225,10 +224,10 @@ fn now() -> LogTime {
 
 #[cfg(test)]
 mod tests {
+    use quorate_test_base::authority::Authority;
     use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
 
     use super::*;
-    use crate::authority::Authority;
 
     fn audit(
         issuer: &Authority,

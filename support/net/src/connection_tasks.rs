@@ -156,10 +156,10 @@ impl Drop for TaskGuard {
 
 #[cfg(test)]
 mod tests {
+    use quorate_test_base::captured_log::CapturedLog;
     use tokio::io::duplex;
 
     use super::*;
-    use crate::captured_log::CapturedLog;
 
     fn stream_from(port: u16) -> ByteStream {
         ByteStream::new(duplex(1).0).with_remote_addr(SocketAddr::from(([127, 0, 0, 1], port)))

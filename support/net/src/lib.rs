@@ -27,14 +27,8 @@
 mod accept_loop;
 #[cfg(feature = "tls")]
 mod audit;
-#[cfg(all(test, feature = "tls"))]
-#[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
-#[path = "../../../tests/base/src/authority.rs"]
-mod authority;
 mod budget;
 mod byte_stream;
-#[cfg(test)]
-mod captured_log;
 mod connection_tasks;
 mod dialer;
 mod incoming;

@@ -249,11 +249,11 @@ fn digest(password: &[u8]) -> Digest {
 mod tests {
     use std::fs;
 
+    use quorate_test_base::captured_log::CapturedLog;
     use tempfile::NamedTempFile;
 
     use super::PasswordFormat::{Bytes, Line};
     use super::*;
-    use crate::captured_log::CapturedLog;
     use crate::saved::tests::encodings;
 
     fn describe(file: &NamedTempFile, format: PasswordFormat) -> PasswordFile {

@@ -81,11 +81,11 @@ mod tests {
     use std::time::Duration;
 
     use futures::stream;
+    use quorate_test_base::captured_log::CapturedLog;
     use tokio::io::duplex;
     use tokio::time::timeout;
 
     use super::*;
-    use crate::captured_log::CapturedLog;
 
     #[tokio::test(start_paused = true)]
     async fn repeated_error_is_logged_once_and_accept_continues() {

@@ -1,5 +1,4 @@
-//! [`Authority`]: a certificate authority for TLS tests. The tests of the lower crates include this
-//! file by `#[path]`.
+//! [`Authority`]: a certificate authority for TLS tests.
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 

@@ -1,6 +1,5 @@
 //! [`Process`]: a child process that runs the benchmark's own executable. The child reads one
-//! request per line from its standard input, and writes one response line for each. Benchmarks
-//! include this file by `#[path]`.
+//! request per line from its standard input, and writes one response line for each.
 
 use std::env;
 use std::fmt::Display;
@@ -12,7 +11,7 @@ use std::thread;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::Failure;
+use crate::Failure;
 
 /// The first argument of a child process.
 const CHILD_FLAG: &str = "--process";

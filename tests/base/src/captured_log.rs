@@ -7,7 +7,7 @@ use tracing::Dispatch;
 use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 
 /// Records the log lines of the current thread, from the level `info` on, until it is dropped.
-pub(crate) struct CapturedLog {
+pub struct CapturedLog {
     file: NamedTempFile,
     _subscriber: DefaultGuard,
     /// While there is a single subscriber, `tracing` lets a thread without a subscriber disable a
@@ -16,11 +16,12 @@ pub(crate) struct CapturedLog {
 }
 
 impl CapturedLog {
-    pub(crate) fn start() -> Self {
+    /// Starts to record.
+    pub fn start() -> Self {
         let second = Dispatch::new(NoSubscriber::new());
-        let file = NamedTempFile::new().unwrap();
+        let file = NamedTempFile::new().expect("a temporary file");
         let subscriber = tracing_subscriber::fmt()
-            .with_writer(file.reopen().unwrap())
+            .with_writer(file.reopen().expect("the file exists"))
             .finish();
         Self {
             file,
@@ -30,9 +31,9 @@ impl CapturedLog {
     }
 
     /// Returns how often `text` occurs in the log.
-    pub(crate) fn count(&self, text: &str) -> usize {
+    pub fn count(&self, text: &str) -> usize {
         fs::read_to_string(&self.file)
-            .unwrap()
+            .expect("the log is readable")
             .matches(text)
             .count()
     }

@@ -1,5 +1,4 @@
-//! [`DuplexNetwork`]: in-memory connections by address. The tests of the TCP transport include this
-//! file by `#[path]`.
+//! [`DuplexNetwork`]: in-memory connections by address.
 
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};

@@ -1,7 +1,5 @@
 //! Keeps the generated parts of the manual current. With `QUORATE_BLESS=1`, a test rewrites its
 //! part. Otherwise the test fails if the part is out of date.
-//!
-//! The package `tidy` includes this file too, so it uses only the standard library.
 
 use std::path::Path;
 use std::{env, fs};

@@ -1,4 +1,4 @@
-//! The median of measurements. Benchmarks include this file by `#[path]`.
+//! The median of measurements.
 
 /// Returns the median of `values`: the lower middle value for an even count, and NaN for an empty
 /// slice.

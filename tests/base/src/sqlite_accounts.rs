@@ -4,19 +4,19 @@
 use std::hash::{BuildHasher, RandomState};
 
 /// The number of clients. Each client has its own connection, and one transaction in flight.
-pub(crate) const CLIENTS: usize = 64;
+pub const CLIENTS: usize = 64;
 /// The first statement. Its parameter is the account.
-pub(crate) const UPDATE: &str = "UPDATE accounts SET balance = balance + 1 WHERE id = ?";
+pub const UPDATE: &str = "UPDATE accounts SET balance = balance + 1 WHERE id = ?";
 /// The second statement. Its parameters are the account and the note.
-pub(crate) const INSERT: &str = "INSERT INTO history (account, note) VALUES (?, ?)";
+pub const INSERT: &str = "INSERT INTO history (account, note) VALUES (?, ?)";
 
 /// Returns the text of a row of the history.
-pub(crate) fn note() -> String {
+pub fn note() -> String {
     "n".repeat(100)
 }
 
 /// Returns the SQL that creates a database of about this size. A page of 4 KiB holds four accounts.
-pub(crate) fn create(mebibytes: u32) -> String {
+pub fn create(mebibytes: u32) -> String {
     format!(
         "PRAGMA journal_mode = OFF;
          CREATE TABLE accounts (id INTEGER PRIMARY KEY, balance INTEGER, profile BLOB);
@@ -27,6 +27,6 @@ pub(crate) fn create(mebibytes: u32) -> String {
 }
 
 /// Returns a random account of a database of this size.
-pub(crate) fn random_account(mebibytes: u32) -> i64 {
+pub fn random_account(mebibytes: u32) -> i64 {
     (RandomState::new().hash_one(()) % (u64::from(mebibytes) * 1024)).cast_signed()
 }

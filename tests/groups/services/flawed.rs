@@ -2,10 +2,9 @@
 
 use quorate::{Raft, StateMachine};
 use quorate_testkit::service::Service;
+use quorate_tests::counters::{Counters, Defect};
 use quorate_tests::jobs::Flaw;
-
-use super::counters::{Counters, Defect};
-use super::programs::on_disk;
+use quorate_tests::simulation::job_programs::on_disk;
 
 /// Returns the message of the first seed that fails.
 pub(super) fn failure(service: &Service<impl StateMachine, impl StateMachine>) -> String {

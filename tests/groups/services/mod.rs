@@ -1,11 +1,9 @@
 //! A service with sessions, timers, labels, an outbox and change streams under random faults, in
 //! memory and on disk, on every engine. `QUORATE_SEEDS=0..1000` runs those seeds.
 
-mod counters;
 mod flawed;
 mod generators;
 mod new_field;
-mod programs;
 mod restores;
 mod uploads;
 
@@ -15,8 +13,7 @@ use quorate::engine::Engine;
 use quorate::{Raft, StateMachine};
 use quorate_testkit::requested_seeds;
 use quorate_testkit::service::Service;
-
-use self::programs::{in_memory, on_disk};
+use quorate_tests::simulation::job_programs::{in_memory, on_disk};
 
 /// The events that every run must have.
 const EVENTS: [&str; 10] = [

@@ -4,8 +4,7 @@ use quorate::StateMachine;
 use quorate::engine::Engine;
 use quorate_testkit::requested_seeds;
 use quorate_testkit::service::Service;
-
-use super::programs::{in_memory, on_disk};
+use quorate_tests::simulation::job_programs::{in_memory, on_disk};
 
 /// The events that a sample must have.
 const EVENTS: [&str; 4] = [

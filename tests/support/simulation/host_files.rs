@@ -1,5 +1,5 @@
 //! [`Files`]: the real shared log of a host, on a simulated disk that loses unsynced data, tears
-//! writes, fails and fills up. Every simulation of hosts includes this file.
+//! writes, fails and fills up.
 
 use std::io::ErrorKind;
 
@@ -11,17 +11,19 @@ use quorate_testkit::Random;
 use quorate_testkit::hosts::{Disk, DiskFault};
 
 /// One machine's disk.
-pub(crate) struct Files {
-    pub(crate) disk: SimulatedDisk,
-    pub(crate) config: FileLogConfig,
+pub struct Files {
+    /// The simulated disk.
+    pub disk: SimulatedDisk,
+    /// The options with which the log is opened.
+    pub config: FileLogConfig,
     /// Faults of the file layer above the disk. They survive a crash.
-    pub(crate) plan: FaultPlan,
+    pub plan: FaultPlan,
 }
 
 impl Files {
     /// Creates an empty disk. The log has few and small segments, so that a run frees many segments
     /// and copies their live entries.
-    pub(crate) fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         let config = FileLogConfig::default()
             .inline(true)
             .segment_bytes(16 << 10)

@@ -1,5 +1,5 @@
 //! The engine options for simulations of many groups: leases, and small Multi-Paxos windows, so
-//! that membership changes take effect soon. The tests of seeded bugs include this file.
+//! that membership changes take effect soon.
 
 use std::any::Any;
 
@@ -8,7 +8,7 @@ use quorate_testkit::groups::Plan;
 
 /// Returns the engine options of every replica for `plan`.
 #[allow(unused_variables, reason = "not every engine is compiled in")]
-pub(crate) fn of<E: Engine>(plan: &Plan) -> E::Options {
+pub fn of<E: Engine>(plan: &Plan) -> E::Options {
     // Only without leases do followers replace a killed leader before their timeout.
     let has_leases = plan.faults.is_empty() || plan.setup.seed % 4 != 1;
     // One clock may be fast while another is slow.

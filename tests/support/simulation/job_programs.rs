@@ -1,10 +1,12 @@
-//! The programs of the jobs service, for the simulator. The tests of seeded bugs include this file.
+//! The programs of the jobs service, for the simulator.
 
 use quorate::disk::OnDisk;
 use quorate_testkit::service::Service;
-use quorate_tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
-pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {
+use crate::jobs::{Command, DiskJobs, Flaw, Jobs};
+
+/// Returns the program of this `version` whose state is in memory.
+pub fn in_memory(version: u32) -> Service<Jobs<true>> {
     Service::new_in_memory(
         move || Jobs {
             version,
@@ -19,7 +21,8 @@ pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {
     .with_outbox()
 }
 
-pub(crate) fn on_disk(version: u32, flaw: Option<Flaw>) -> Service<OnDisk<DiskJobs<true>>> {
+/// Returns the program of this `version` whose state is on disk.
+pub fn on_disk(version: u32, flaw: Option<Flaw>) -> Service<OnDisk<DiskJobs<true>>> {
     let open = DiskJobs::opener(version, flaw);
     Service::new_on_disk(
         open,

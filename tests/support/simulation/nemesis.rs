@@ -1,5 +1,5 @@
 //! [`Nemesis`]: injects random faults into machines and single replicas, also during splits and
-//! moves. The tests of transactions include this file.
+//! moves.
 //!
 //! An even seed and the next seed divide all fault kinds between them. Each seed retries its kinds
 //! until they have had their effect.
@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate_consensus_api::{Engine, GroupId, GroupStorage, NodeId};
+use quorate_lock::lock;
 use quorate_node::{Host, HostConfig, NodeConfig};
 use quorate_storage_file::SharedFileLog;
 use quorate_testkit::Random;
@@ -18,7 +19,7 @@ use quorate_testkit::hosts::{
     SlowStorage, Task,
 };
 
-use super::{Map, Partition, Partitions};
+use super::partitions::{HostProgram, MapView};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// A duration longer than every election timeout.
@@ -32,7 +33,7 @@ const EXTRA_SEEDS_MAX: u64 = 12;
 
 /// A kind of fault. It counts as having occurred only if it had the effect described here.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum FaultKind {
+pub enum FaultKind {
     /// A fault of a healthy machine. Network faults count only while groups are quiescent, if the
     /// engine lets groups quiesce.
     Machine(Fault),
@@ -60,7 +61,8 @@ pub(crate) enum FaultKind {
     OldMap,
 }
 
-pub(crate) type FaultKinds = BTreeSet<FaultKind>;
+/// The kinds of faults that have occurred in a run.
+pub type FaultKinds = BTreeSet<FaultKind>;
 
 fn all_fault_kinds() -> Vec<FaultKind> {
     use FaultKind::{
@@ -89,7 +91,7 @@ fn all_fault_kinds() -> Vec<FaultKind> {
 
 /// Runs `seeds`, and further seeds until each fault kind has occurred. A single seed is run alone,
 /// for debugging.
-pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> FaultKinds) {
+pub fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> FaultKinds) {
     let mut missing: FaultKinds = all_fault_kinds().into_iter().collect();
     for seed in seeds.start..seeds.end + EXTRA_SEEDS_MAX {
         missing = &missing - &run(seed);
@@ -103,8 +105,9 @@ pub(crate) fn assert_all_occur(seeds: Range<u64>, mut run: impl FnMut(u64) -> Fa
 
 /// Fault state that the nemesis shares with the hosts' programs. Clones share the state.
 #[derive(Clone, Default)]
-pub(crate) struct FaultState {
-    pub(crate) replica_faults: ReplicaFaults,
+pub struct FaultState {
+    /// The faults of single replicas.
+    pub replica_faults: ReplicaFaults,
     state: Arc<Mutex<State>>,
 }
 
@@ -122,12 +125,12 @@ struct State {
 
 impl FaultState {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap()
+        lock(&self.state)
     }
 
     /// Starts a host that is subject to these faults, and removes the log that the host is due to
     /// lose. `wrap` may add a checker to the storage.
-    pub(crate) async fn start_host<E: Engine, G: GroupStorage>(
+    pub async fn start_host<E: Engine, G: GroupStorage>(
         &self,
         Boot {
             process,
@@ -155,26 +158,14 @@ impl FaultState {
     }
 
     /// Returns true if clients and operators should pause, so that groups can quiesce.
-    pub(crate) fn are_clients_paused(&self) -> bool {
+    pub fn are_clients_paused(&self) -> bool {
         self.state().are_clients_paused
     }
 
     /// Returns the host that was made to lose its log of `group`.
-    pub(crate) fn host_with_lost_log(&self, group: GroupId) -> Option<NodeId> {
+    pub fn host_with_lost_log(&self, group: GroupId) -> Option<NodeId> {
         self.state().lost_logs.get(&group).copied()
     }
-}
-
-/// The interface through which the nemesis accesses a host's program.
-pub(crate) trait HostProgram: Clone + Send + 'static {
-    type State: Partition;
-
-    fn partitions(&self) -> &Partitions<Self::State>;
-
-    fn quiescent_groups(&self) -> usize;
-
-    /// Returns the keys that clients use.
-    fn keys() -> Vec<Vec<u8>>;
 }
 
 /// The target of a fault: a replica of a partition without a split or move in progress.
@@ -184,6 +175,8 @@ struct Target {
     group: GroupId,
     /// A key of the partition.
     key: Vec<u8>,
+    /// Whether the partition can be split at `key`.
+    can_split: bool,
     /// Another healthy member.
     peer: NodeId,
     /// A host that is not a member.
@@ -191,7 +184,7 @@ struct Target {
 }
 
 /// The injector of random faults for one run.
-pub(crate) struct Nemesis<'a, A> {
+pub struct Nemesis<'a, A> {
     sim: &'a mut Simulation<A>,
     fault_state: FaultState,
     random: Random,
@@ -205,7 +198,8 @@ pub(crate) struct Nemesis<'a, A> {
 }
 
 impl<'a, A: HostProgram> Nemesis<'a, A> {
-    pub(crate) fn new(sim: &'a mut Simulation<A>, fault_state: FaultState) -> Self {
+    /// Assigns half of the fault kinds to the seed of `sim`.
+    pub fn new(sim: &'a mut Simulation<A>, fault_state: FaultState) -> Self {
         let seed = sim.seed();
         let mut kinds = all_fault_kinds();
         let mut shuffle = Random::new(seed / 2).stream("deck", 0);
@@ -232,7 +226,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
 
     /// Runs for `duration`, with a fault every `gap` on average, and up to 50 % longer for kinds
     /// that have not occurred. Calls `meanwhile` after each fault.
-    pub(crate) fn inject_faults(
+    pub fn inject_faults(
         mut self,
         gap: Duration,
         duration: Duration,
@@ -270,7 +264,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         {
             self.assigned[position].1 += 1;
         } else {
-            let any = *self.random.pick(&all_fault_kinds()).unwrap();
+            let any = *self.random.pick(&all_fault_kinds()).expect("a fault kind");
             self.inject(any);
         }
     }
@@ -324,11 +318,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 self.set_replica_fault(host, group, ReplicaFault::Stalled, duration);
             }
             FaultKind::LateStart => {
-                for other in newest_map(self.sim)
-                    .partitions()
-                    .iter()
-                    .map(|partition| partition.group)
-                {
+                for other in newest_map(self.sim).groups {
                     if other == group || self.random.one_in(2) {
                         self.set_replica_fault(
                             host,
@@ -357,16 +347,9 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             FaultKind::MoveAndBack => {
                 let replica_faults = self.fault_state.replica_faults.clone();
                 let change = self.sim.spawn(peer, async move |app, _| {
-                    let partitions = app.partitions().clone();
                     let before = replica_faults.counts().echoes;
-                    partitions
-                        .move_replica(group, host, non_member)
-                        .await
-                        .is_ok()
-                        && partitions
-                            .move_replica(group, non_member, host)
-                            .await
-                            .is_ok()
+                    app.move_replica(group, host, non_member).await
+                        && app.move_replica(group, non_member, host).await
                         && replica_faults.counts().echoes > before
                 });
                 self.changes.push((kind, change));
@@ -386,17 +369,12 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     fn target(&mut self) -> Option<Target> {
         let map = newest_map(self.sim);
         let healthy = healthy(self.sim);
-        let targets = A::keys()
-            .into_iter()
-            .filter(|_| map.is_ready())
-            .filter_map(|key| {
-                let partition = map
-                    .partition_of(&key)
-                    .filter(|partition| partition.split.is_none())?;
-                let members = map
-                    .placement(partition.group)
-                    .filter(|it| it.is_settled())?
-                    .hosts();
+        let targets = map
+            .settled_keys
+            .iter()
+            .filter(|_| map.is_ready)
+            .filter_map(|settled| {
+                let members = &settled.members;
                 let host = *self
                     .random
                     .pick(members)
@@ -404,13 +382,12 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 let peer = *members
                     .iter()
                     .find(|peer| **peer != host && healthy.contains(peer))?;
-                let non_member = map
-                    .hosts()
-                    .find(|other| !members.contains(other) && !map.is_draining(*other))?;
+                let non_member = *map.hosts.iter().find(|other| !members.contains(other))?;
                 Some(Target {
                     host,
-                    group: partition.group,
-                    key,
+                    group: settled.group,
+                    key: settled.key.clone(),
+                    can_split: settled.can_split,
                     peer,
                     non_member,
                 })
@@ -462,8 +439,7 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         }: &Target,
     ) {
         self.sim.spawn(peer, async move |app, _| {
-            let partitions = app.partitions().clone();
-            partitions.move_replica(group, host, non_member).await
+            app.move_replica(group, host, non_member).await
         });
     }
 
@@ -493,28 +469,20 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             host,
             group,
             key,
+            can_split,
             peer,
             ..
         }: Target,
     ) -> Option<()> {
-        newest_map(self.sim)
-            .partition_of(&key)?
-            .span
-            .range()
-            .filter(|range| range.start.as_ref() != key)?;
-        let leads = self
-            .sim
-            .app(host)?
-            .partitions()
-            .led()
-            .iter()
-            .any(|span| span.contains(&key));
+        if !can_split {
+            return None;
+        }
+        let leads = self.sim.app(host)?.leads(&key);
         let (host, peer) = if leads { (peer, host) } else { (host, peer) };
         let until = self.sim.now() + 2 * LONG;
         self.set_replica_fault(host, group, ReplicaFault::Deaf, 2 * LONG);
         let change = self.sim.spawn(peer, async move |app, process| {
-            let partitions = app.partitions().clone();
-            partitions.split(key).await.is_ok() && process.now() < until
+            app.split(key).await && process.now() < until
         });
         self.changes.push((FaultKind::LaggingSplit, change));
         // With one member receiving no frames, almost any other fault would block the split until
@@ -563,14 +531,11 @@ impl<A: HostProgram> Scenario for Nemesis<'_, A> {
     fn check(&mut self) {
         let counts = self.fault_state.replica_faults.counts();
         let newest = newest_map(self.sim);
-        let map_of = |host: &NodeId| {
-            Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready())
-        };
-        let is_stale = |map: Arc<Map>| {
-            let hosts = |map: &Map, group| map.placement(group).map(|it| it.hosts().to_vec());
-            map.partitions()
+        let map_of = |host: &NodeId| Some(self.sim.app(*host)?.map_view()).filter(|it| it.is_ready);
+        let is_stale = |map: MapView| {
+            map.groups
                 .iter()
-                .any(|it| hosts(&map, it.group) != hosts(&newest, it.group))
+                .any(|group| map.members.get(group) != newest.members.get(group))
         };
         let state = self.fault_state.state();
         let seen = [
@@ -625,10 +590,10 @@ fn healthy<A: HostProgram>(sim: &Simulation<A>) -> Vec<NodeId> {
         .collect()
 }
 
-fn newest_map<A: HostProgram>(sim: &Simulation<A>) -> Arc<Map> {
+fn newest_map<A: HostProgram>(sim: &Simulation<A>) -> MapView {
     let maps = sim
         .nodes()
         .into_iter()
-        .filter_map(|host| Some(sim.app(host)?.partitions().map()));
-    maps.max_by_key(|map| map.epoch()).unwrap_or_default()
+        .filter_map(|host| Some(sim.app(host)?.map_view()));
+    maps.max_by_key(|map| map.epoch).unwrap_or_default()
 }

@@ -1,5 +1,5 @@
 //! [`Files`]: the real file log, on a simulated disk that loses unsynced data, tears writes, fails,
-//! fills up and corrupts data. The simulation tests and the example `simulate` include this file.
+//! fills up and corrupts data.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -26,7 +26,7 @@ fn options() -> FileLogConfig {
 }
 
 /// One node's disk.
-pub(crate) struct Files {
+pub struct Files {
     disk: SimulatedDisk,
     /// Faults of the file layer above the disk. They survive a crash.
     plan: FaultPlan,
@@ -36,7 +36,7 @@ pub(crate) struct Files {
 
 impl Files {
     /// Creates an empty disk whose randomness is determined by `seed`.
-    pub(crate) fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         Self {
             disk: SimulatedDisk::new(seed),
             plan: FaultPlan::default(),

@@ -1,6 +1,5 @@
 //! The engine options for simulations: leases, election priorities, and small Multi-Paxos windows,
-//! so that membership changes take effect soon. The simulation tests and the example `simulate`
-//! include this file.
+//! so that membership changes take effect soon.
 
 use std::any::Any;
 
@@ -10,13 +9,13 @@ use quorate_testkit::Random;
 use quorate_testkit::simulator::Plan;
 
 /// Returns a function that gives the engine options of each node for `plan`.
-pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {
+pub fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + use<E> {
     draw::<E>(plan, false)
 }
 
 /// Like [`of`], but also for a degraded run. Such a run has no priorities, because they move
 /// leadership.
-pub(crate) fn draw<E: Engine>(
+pub fn draw<E: Engine>(
     plan: &Plan,
     is_degraded: bool,
 ) -> impl FnMut(NodeId) -> E::Options + use<E> {

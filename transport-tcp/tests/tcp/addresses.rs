@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_consensus_api::{Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
+use quorate_test_base::wait::eventually;
 use quorate_transport_tcp::{Resolver, Tcp};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, frame, identity, listen};
-use crate::wait::eventually;
 
 #[tokio::test]
 async fn ipv6_peers_connect() {

@@ -1,10 +1,6 @@
 //! Tests of mutual TLS: a node refuses peers without the right certificate, and both sides report
 //! the cause.
 
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/base/src/authority.rs"]
-mod authority;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +9,8 @@ use quorate_consensus_api::health::{Findings, ProblemKind};
 use quorate_consensus_api::{
     ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
 };
+use quorate_test_base::authority::Authority;
+use quorate_test_base::wait::eventually;
 use quorate_transport_tcp::{Listener, Secret, Tcp, Tls};
 use rcgen::ExtendedKeyUsagePurpose;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,11 +22,9 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use self::authority::Authority;
 use crate::member::{Member, config, frame, identity, listen};
 use crate::raw_peer::{REFUSAL, RawFrame, RawPeer, hello};
 use crate::streams::{assert_frames_arrive, pair_in_memory};
-use crate::wait::eventually;
 
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// The refusal of node 1 when node 2 presents a wrong certificate.

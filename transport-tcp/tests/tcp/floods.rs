@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_consensus_api::{
     ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
 };
+use quorate_test_base::wait::Wait;
 use quorate_transport_tcp::TcpConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -12,7 +13,6 @@ use tokio::net::TcpSocket;
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, frame, identity, listen};
 use crate::raw_peer::{HELLO, REFUSAL, RawFrame, RawPeer, hello};
-use crate::wait::Wait;
 
 const TIMES: usize = 30;
 

@@ -22,6 +22,3 @@ mod raw_peer;
 mod reconnects;
 mod secrets;
 mod streams;
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/base/src/wait.rs"]
-mod wait;

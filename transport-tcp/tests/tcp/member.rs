@@ -10,11 +10,10 @@ use quorate_consensus_api::{
     ClusterName, ConnectionState, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId,
     Transport, TransportEvent,
 };
+use quorate_test_base::wait::eventually;
 use quorate_transport_tcp::{Listener, Tcp, TcpConfig};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::timeout;
-
-use crate::wait::eventually;
 
 /// Generous timeout, which only a failing test reaches.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -5,11 +5,11 @@ use std::time::Duration;
 use quorate_consensus_api::{
     ConnectionState, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
 };
+use quorate_test_base::wait::eventually;
 use quorate_transport_tcp::Tcp;
 
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, dead_address, frame, identity, listen};
-use crate::wait::eventually;
 
 /// The log has the address that node 2 had before all machines moved. Node 1 is configured with the
 /// current address.

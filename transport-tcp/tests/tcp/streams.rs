@@ -1,9 +1,5 @@
 //! Tests of the transport on connections that the service supplies and dials.
 
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/base/src/duplex_network.rs"]
-mod duplex_network;
-
 use std::future::pending;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -12,13 +8,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::stream::poll_fn;
 use quorate_consensus_api::{Frame, Lane, NodeId, Transport, TransportError, TransportEvent};
+use quorate_test_base::duplex_network::DuplexNetwork;
 use quorate_transport_tcp::{ByteStream, Dialer, Incoming, Secret, Tcp};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-use self::duplex_network::DuplexNetwork;
 use crate::captured_log;
 use crate::member::{Member, bytes, config, identity};
 

@@ -5,9 +5,6 @@
 //! set. Snapshots are off, which favours hiqlite: by default it copies its whole database
 //! every 10,000 transactions. `--snapshot-every 10000` restores that.
 
-#[path = "../../../../tests/base/src/sqlite_accounts.rs"]
-mod accounts;
-
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -19,6 +16,7 @@ use hiqlite::rusqlite::Connection;
 use hiqlite::{Client, LogSync, Node, NodeConfig, Param};
 use quorate_load::closed_loop;
 use quorate_peers::Failure;
+use quorate_test_base::sqlite_accounts as accounts;
 
 const SECRET: &str = "the secret of the benchmark";
 

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use futures::executor::block_on;
 use quorate_consensus_api::{
     Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation,
     Index, LogReader, LogStorage, LogTime, NodeId, Op, ProposalId, StoreId, WriteSeq,
 };
-use futures::executor::block_on;
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::{FileLog, FileLogConfig};
 

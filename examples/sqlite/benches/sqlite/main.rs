@@ -3,8 +3,6 @@
 
 #![allow(clippy::cast_precision_loss, reason = "approximate values suffice")]
 
-#[path = "../../../../tests/base/src/sqlite_accounts.rs"]
-mod accounts;
 mod cluster;
 
 use std::fs::{self, File};
@@ -18,6 +16,7 @@ use clap::Parser;
 use quorate::ReadLevel;
 use quorate::machine::Payload;
 use quorate_load::{self as load, Table, rounds};
+use quorate_test_base::sqlite_accounts as accounts;
 use replicated_sqlite::{Command, Sqlite, Statement};
 use rusqlite::Connection;
 use tokio::task::JoinHandle;

@@ -6,6 +6,7 @@ use std::io::Write;
 use std::path::Path;
 
 use futures::future::join;
+use quorate_durable::internal::{PIECE_BYTES, store_paced};
 use quorate_partitions::backup::{Error, Restored, Summary};
 use quorate_program::{Explain, Explanation};
 use serde_json::json;
@@ -16,7 +17,6 @@ use crate::backup::{WithProgress, is_stream, name_of, open, open_repeatable, sto
 use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
-use crate::paced;
 use crate::partitions::cluster::Cluster;
 use crate::text::{printable, printable_lines};
 
@@ -31,7 +31,7 @@ pub(super) async fn write(
             .table()
             .await
             .map_err(|failure| failure.explanation)?;
-        let (to, from) = duplex(paced::PIECE_BYTES);
+        let (to, from) = duplex(PIECE_BYTES);
         let to = WithProgress::counting(to);
         let backup = async {
             match table {
@@ -39,7 +39,7 @@ pub(super) async fn write(
                 None => cluster.admin.backup(to).await,
             }
         };
-        let (summary, stored) = join(backup, paced::store(from, out)).await;
+        let (summary, stored) = join(backup, store_paced(from, out)).await;
         // Report a disk error first, because the backup sees it only as a broken pipe.
         stored.map_err(|error| write_error(name, &error))?;
         summary.map_err(|error| error.explain().with_context("there is no backup"))

@@ -6,8 +6,6 @@
 //! `QUORATE_SEEDS=7..8` repeats a single seed.
 
 mod bugs;
-#[path = "../../../../tests/support/simulation/node_files.rs"]
-mod files;
 mod holders;
 pub(crate) mod model;
 mod order;
@@ -24,6 +22,7 @@ use quorate_consensus_api::Engine;
 use quorate_paxos::{MultiPaxos, MultiPaxosConfig, Paxos};
 use quorate_testkit::requested_seeds;
 use quorate_testkit::simulator::{Faults, Plan, Report, Run};
+use quorate_tests::simulation::node_files::Files;
 
 use self::service::Service;
 
@@ -114,7 +113,7 @@ fn plan(seed: u64) -> Plan {
 fn run_of(seed: u64) -> Run {
     let run = Run::of(plan(seed));
     if seed % 2 == 1 {
-        run.on(|_, seed| files::Files::new(seed))
+        run.on(|_, seed| Files::new(seed))
     } else {
         run
     }

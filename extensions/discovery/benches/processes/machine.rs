@@ -8,11 +8,12 @@ use quorate::config::FileLogConfig;
 use quorate::transport::Secret;
 use quorate::{FileLog, Node, Raft, Tcp};
 use quorate_discovery::{Discovery, DiscoveryConfig, Machine};
+use quorate_test_base::{Failure, benchmark_process};
 use quorate_tests::sum::Sum;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::{Failure, now, process};
+use crate::now;
 
 // The events: this machine has found all machines, has served a read, sees all machines alive on
 // request, and suspects a machine.
@@ -84,7 +85,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
         Ok::<_, Failure>(node)
     };
     let respond = async {
-        let mut requests = process::requests();
+        let mut requests = benchmark_process::requests();
         while let Some(event) = requests.recv().await {
             if event == ALL_ALIVE {
                 timeout(TIMEOUT, until(&discovery, all_alive)).await?;
@@ -96,7 +97,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
                 events.wait_for(|events| events.contains_key(&*event)),
             )
             .await;
-            process::respond(
+            benchmark_process::respond(
                 events.map_err(|_| format!("timed out waiting for the event {event}"))??[&*event],
             );
         }

@@ -5,31 +5,23 @@
 //! node, TCP and a file log. `-- --machines 5 --rounds 1` shortens the run.
 
 mod machine;
-#[allow(unreachable_pub, reason = "shared with other benchmarks")]
-#[path = "../../../../tests/base/src/median.rs"]
-mod median;
-#[allow(dead_code, unreachable_pub, reason = "shared with other benchmarks")]
-#[path = "../../../../tests/base/src/benchmark_process.rs"]
-mod process;
 mod relay;
 
 use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 
+use quorate_test_base::Failure;
+use quorate_test_base::benchmark_process::{self, Process, number};
+use quorate_test_base::median::median;
 use quorate_tests::ports::free_ports;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use median::median;
-use process::{Process, number};
 use relay::{Ports, Relay};
 
-/// An error that aborts the benchmark.
-type Failure = Box<dyn std::error::Error + Send + Sync>;
-
 fn main() -> Result<(), Failure> {
-    if let Some(arguments) = process::arguments() {
+    if let Some(arguments) = benchmark_process::arguments() {
         return machine::run(&arguments);
     }
     let only = number("--machines", 0)? as usize;

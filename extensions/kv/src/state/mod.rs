@@ -1,7 +1,4 @@
 //! The replicated state machine: [`store::Store`], its commands and its snapshots.
-//!
-//! `benches/snapshot` includes these files by path. So they import each other through `super`, and
-//! import nothing else from this crate.
 
 pub(crate) mod command;
 mod expiry;

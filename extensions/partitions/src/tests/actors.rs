@@ -11,8 +11,9 @@ use quorate_storage_file::SharedFileLog;
 use quorate_testkit::Random;
 use quorate_testkit::hosts::{Boot, BootError, Process};
 use quorate_testkit::linearizability::Call;
+use quorate_tests::simulation::nemesis::FaultState;
+use quorate_tests::simulation::partitions::HostProgram;
 
-use super::nemesis::{FaultState, HostProgram};
 use super::properties::{History, LOG_RETAINED, ONCE, Write, WriteOutcome};
 use super::table::{Append, Lookup, Rows, Table};
 use super::votes::VoteChecker;
@@ -50,20 +51,22 @@ impl<S: Partition> Clone for Actor<S> {
     }
 }
 
-impl<S: Partition> HostProgram for Actor<S> {
-    type State = S;
-
+impl<S: Partition> Actor<S> {
     fn partitions(&self) -> &Partitions<S> {
         &self.partitions
-    }
-
-    fn quiescent_groups(&self) -> usize {
-        self.host.status().quiescent
     }
 
     fn keys() -> Vec<Vec<u8>> {
         all_keys().map(|key| key.as_ref().to_vec()).collect()
     }
+}
+
+impl<S: Partition> HostProgram for Actor<S> {
+    fn quiescent_groups(&self) -> usize {
+        self.host.status().quiescent
+    }
+
+    quorate_tests::partition_methods!();
 }
 
 impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {

@@ -9,11 +9,8 @@ mod backups;
 mod balancing;
 mod bugs;
 mod disasters;
-#[path = "../../../../tests/support/simulation/host_files.rs"]
-mod files;
 mod hosts;
 mod leaderless;
-mod nemesis;
 mod old_disks;
 mod overload;
 pub(crate) mod properties;
@@ -34,10 +31,10 @@ mod world;
 
 use std::ops::Range;
 
-use self::nemesis::{FaultKinds, assert_all_occur};
+use quorate_tests::simulation::nemesis::{FaultKinds, assert_all_occur};
+
 use self::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use self::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
-use crate::{Map, Partition, Partitions};
 
 /// Returns the seeds in `QUORATE_SEEDS`, or `usual` if the variable is not set.
 pub(crate) fn seeds(usual: Range<u64>) -> Range<u64> {

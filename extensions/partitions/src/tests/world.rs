@@ -12,10 +12,10 @@ use quorate_consensus_api::{Engine, GroupId, NodeId};
 use quorate_node::{Host, NodeConfig};
 use quorate_storage_file::SharedFileLog;
 use quorate_testkit::hosts::{Boot, BootError, Scenario, Setup, Simulation};
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::nemesis::{FaultKinds, FaultState, Nemesis};
 
 use super::actors::{Actor, all_keys};
-use super::files::Files;
-use super::nemesis::{FaultKinds, FaultState, Nemesis};
 use super::properties::{CONVERGES, History, Property};
 use super::table::{Lookup, Rows, Table};
 use crate::map::placement::Stage;

@@ -9,10 +9,10 @@ use futures::future::join_all;
 use quorate_partitions::KeyRange;
 use quorate_testkit::Random;
 use quorate_testkit::hosts::Process;
+use quorate_tests::simulation::nemesis::FaultState;
 
 use super::backups;
 use super::history::{History, Key, Lists, Operation, Response, SCANNED};
-use super::nemesis::FaultState;
 use crate::{Entry, Error, HybridTime, Scan, Table, Transaction, TransactionName, View};
 
 pub(super) const KEYS: Key = 12;

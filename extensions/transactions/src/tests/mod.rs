@@ -8,16 +8,12 @@ mod clients;
 mod clocks;
 mod contention;
 mod faulty_route;
-#[path = "../../../../tests/support/simulation/host_files.rs"]
-mod files;
 mod get_many;
 mod history;
 mod lagging;
 mod lock_recovery;
 mod memory;
 mod model;
-#[path = "../../../../tests/support/simulation/nemesis.rs"]
-mod nemesis;
 mod progress;
 mod remote;
 mod scans;
@@ -31,10 +27,9 @@ mod world;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use quorate_partitions::{Map, Partition, Partitions};
+use quorate_tests::simulation::nemesis::assert_all_occur;
 
 use self::faulty_route::{CommandFault, Mechanism, Phase};
-use self::nemesis::assert_all_occur;
 use self::world::{Backend, Report, Scenario, World, simulate};
 
 fn scenario(backend: Backend, seed: u64) -> Scenario {

@@ -14,14 +14,15 @@ use quorate_storage_file::internal::faulty::FaultPlan;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
 use quorate_testkit::Random;
 use quorate_testkit::hosts::{Boot, BootError, Fault, Process, Scenario as _, Setup, Simulation};
+use quorate_tests::simulation::host_files::Files;
+use quorate_tests::simulation::nemesis::{FaultKinds, FaultState, Nemesis};
+use quorate_tests::simulation::partitions::HostProgram;
 
 use super::backups::take_repeatedly;
 use super::clients::{Client, ClientState, KEYS, key, read_lists, row_key};
 use super::faulty_route::{CommandFault, CommandFaults, FaultyRoute, Mechanism, Phase};
-use super::files::Files;
 use super::history::{Key, Lists, Property, SCANNED, Violation, require};
 use super::model::Model;
-use super::nemesis::{FaultKinds, FaultState, HostProgram, Nemesis};
 use super::progress::check_progress;
 use crate::protocol::{Answer, Leftovers, Query};
 use crate::route::{Freshness, Route, Router};
@@ -87,22 +88,24 @@ pub(super) struct App {
     host: Option<Host<(), ()>>,
 }
 
-impl HostProgram for App {
-    type State = Tablet;
-
+impl App {
     fn partitions(&self) -> &Partitions<Tablet> {
         self.partitions
             .as_ref()
             .expect("the nemesis does not run on the model")
     }
 
+    fn keys() -> Vec<Vec<u8>> {
+        (0..KEYS).map(|it| key(it).to_vec()).collect()
+    }
+}
+
+impl HostProgram for App {
     fn quiescent_groups(&self) -> usize {
         self.host.as_ref().map_or(0, |host| host.status().quiescent)
     }
 
-    fn keys() -> Vec<Vec<u8>> {
-        (0..KEYS).map(|it| key(it).to_vec()).collect()
-    }
+    quorate_tests::partition_methods!();
 }
 
 /// A simulated cluster with its clients and injected faults.

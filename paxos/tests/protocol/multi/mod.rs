@@ -2,9 +2,9 @@
 //! shipped the bug.
 
 mod acceptors;
-#[allow(clippy::duplicate_mod, reason = "both engines have it")]
-#[path = "../acceptors.rs"]
-mod acceptors_of_both;
+mod acceptors_of_both {
+    crate::acceptors::acceptor_tests!();
+}
 mod changes;
 mod disks;
 mod elections;

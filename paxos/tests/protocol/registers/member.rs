@@ -1,5 +1,4 @@
-//! [`Member`]: a simulated register node. The model checker (`tests/model`) and the scenario tests
-//! (`tests/registers`) share it.
+//! [`Member`]: a simulated register node. The model checker and the scenario tests share it.
 
 use std::collections::BTreeMap;
 

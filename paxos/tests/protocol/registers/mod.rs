@@ -5,7 +5,6 @@ mod acceptors;
 mod admission;
 mod cluster;
 mod disks;
-#[path = "member.rs"]
 mod member;
 mod proposers;
 mod retries;

@@ -9,14 +9,13 @@
 //! QUORATE_BALLOTS=3 cargo test --profile proof -p quorate-paxos --test model -- --ignored --nocapture
 //! ```
 
-#[path = "member.rs"]
 mod member;
-mod state;
+mod model_state;
 
 use std::collections::HashSet;
 use std::time::Instant;
 
-use state::{Bounds, ModelState};
+use model_state::{Bounds, ModelState};
 
 /// The statistics of a search.
 struct Stats {

@@ -5,15 +5,12 @@ use std::fs;
 use quorate::NodeId;
 use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
 use quorate_net::tls::{Certificate, authorities, caller};
+use quorate_test_base::captured_log::CapturedLog;
 use quorate_tests::authority::Authority;
 use tokio_rustls::TlsConnector;
 
-use self::captured_log::CapturedLog;
 use super::fixture::{Member, Reply, Setup, exchange, request};
 use crate::gateway::access::Access;
-
-#[path = "../../../../../tests/base/src/captured_log.rs"]
-mod captured_log;
 
 const READER: &str = "the-secret-of-the-readers";
 const WRITER: &str = "the-secret-of-the-writers";

@@ -1,16 +1,12 @@
 //! Tests of the handshake with TLS on both sides, with TLS on one side only, and with wrong
 //! certificates.
 
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../../../tests/base/src/authority.rs"]
-mod authority;
-
 use quorate_net::ByteStream;
+use quorate_test_base::authority::Authority;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::join;
 use tokio::net::TcpListener;
 
-use self::authority::Authority;
 use super::*;
 use crate::client::credentials::ClientCredentials;
 use crate::client::handshake::client_handshake;
