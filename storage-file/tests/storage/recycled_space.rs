@@ -2,9 +2,8 @@
 //! disk.
 
 use std::io::ErrorKind;
-use std::sync::{Mutex, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
-use std::time::Duration;
 
 use quorate_consensus_api::{Batch, DiskSpace, LogStorage, StorageError, WriteSeq};
 use quorate_storage_file::FileLog;
@@ -220,15 +219,28 @@ fn idle_log_reports_freed_space_after_late_full_disk() {
     let plan = FaultPlan::default();
     let (release, blocked) = mpsc::channel::<()>();
     let blocked = Mutex::new(blocked);
-    plan.listen(move |_, name| {
-        if name == "0000000000000003.new" {
-            let _ = blocked.lock().unwrap().recv();
+    // The disk's count of writes before the segment's latest write, if no sync has followed.
+    let unsynced = Arc::new(Mutex::new(None));
+    plan.listen({
+        let disk = disk.clone();
+        let unsynced = unsynced.clone();
+        move |operation, name| {
+            if name == "0000000000000003.new" {
+                let _ = blocked.lock().unwrap().recv();
+            }
+            if name.starts_with("0000000000000002.") {
+                *unsynced.lock().unwrap() =
+                    (operation == Operation::Write).then(|| disk.counts().writes);
+            }
         }
     });
-    let (log, _) = open_faulty(&disk, &plan, threaded_config()).unwrap();
-    // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test
-    // only covers less.
-    std::thread::sleep(Duration::from_millis(200));
+    let (mut log, _) = open_faulty(&disk, &plan, threaded_config()).unwrap();
+    write(&mut log, 1, put([entry(1, 1, 10)]));
+    // Only the end marker follows that sync. The writer thread then sleeps without a deadline.
+    eventually_blocking("the end marker", || {
+        let before = *unsynced.lock().unwrap();
+        before.is_some_and(|before| disk.counts().writes > before)
+    });
     let wait_for = |has_enough_space: bool| {
         eventually_blocking("the disk space changes", || {
             (log.room() == DiskSpace::Enough) == has_enough_space

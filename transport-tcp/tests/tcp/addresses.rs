@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,7 +13,6 @@ use quorate_consensus_api::{Lane, NodeId, PeerRefusalKind, Transport, TransportE
 use quorate_test_base::wait::eventually;
 use quorate_transport_tcp::{Resolver, Tcp};
 use tokio::net::TcpListener;
-use tokio::time::sleep;
 
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, frame, identity, listen};
@@ -52,11 +53,14 @@ const NAME: &str = "node-2.orchard:7000";
 
 /// A mock resolver whose records can change.
 #[derive(Clone, Default, Debug)]
-struct MockResolver(Arc<Mutex<HashMap<String, Vec<SocketAddr>>>>);
+struct MockResolver {
+    records: Arc<Mutex<HashMap<String, Vec<SocketAddr>>>>,
+    lookups: Arc<AtomicUsize>,
+}
 
 impl MockResolver {
     fn set(&self, name: &str, addresses: &[SocketAddr]) {
-        self.0
+        self.records
             .lock()
             .unwrap()
             .insert(name.to_owned(), addresses.to_vec());
@@ -66,7 +70,8 @@ impl MockResolver {
 #[async_trait]
 impl Resolver for MockResolver {
     async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
-        let found = self.0.lock().unwrap().get(address).cloned();
+        self.lookups.fetch_add(1, Relaxed);
+        let found = self.records.lock().unwrap().get(address).cloned();
         found.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
@@ -81,11 +86,15 @@ async fn unknown_host_name_is_logged_once() {
         .await
         .with_peers(1, [(2, NAME)])
         .with_config(config);
-    let mut a = Member::attach(tcp.with_resolver(MockResolver::default()), &identity(1));
+    let names = MockResolver::default();
+    let mut a = Member::attach(tcp.with_resolver(names.clone()), &identity(1));
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     let lines = || lines_with(&["peer is unreachable", NAME]);
     eventually("the log line", async || lines() > 0).await;
-    sleep(Duration::from_millis(300)).await;
+    // At the mean backoff of 10 ms, these attempts span several idle timeouts.
+    let lookups = || names.lookups.load(Relaxed);
+    let before = lookups();
+    eventually("100 further attempts", async || lookups() >= before + 100).await;
     assert_eq!(lines(), 1);
     let shown = a.tcp.peers().remove(0).refusal.unwrap();
     assert_eq!(shown.kind, PeerRefusalKind::Unreachable);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate::backup::{BackupError, BackupUpload, RestoreListener};
 use quorate::client::{ClientAccess, Permission, Secret};
+use quorate_tests::ports::free_ports;
 use quorate_tests::wait::eventually_blocking;
 use tokio::io::{AsyncReadExt, copy, sink};
 
@@ -167,11 +168,8 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
     assert!(!restoring.is_finished());
 
     // The second node opens its port only after the command has started.
-    let late = std::net::TcpListener::bind(ANY_PORT)
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .to_string();
+    let [port] = free_ports();
+    let late = format!("127.0.0.1:{port}");
     let endpoints = format!("{address},{late}");
     let starting = async {
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -103,7 +103,8 @@ pub(super) fn patient() -> NodeConfig {
     NodeConfig::default().request_timeout(Wait::DEFAULT.timeout)
 }
 
-/// Returns options with which a request soon times out.
+/// Returns options with which a request soon times out. The timeouts are in real time, so a test may
+/// wait for them to expire, but must retry anything that has to finish before they do.
 pub(super) fn impatient() -> NodeConfig {
     NodeConfig::default()
         .heartbeat(Duration::from_millis(10))

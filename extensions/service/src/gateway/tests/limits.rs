@@ -66,10 +66,12 @@ async fn large_body_is_refused_while_budget_is_used_and_small_is_not() {
     setup.limits.bytes_max = 1 << 20;
     let member = setup.start().await;
     let large = request("POST /", "", vec![0; 1 << 20]);
-    let mut stalled = member.connect().await;
-    stalled.write_all(&large[..100_000]).await.unwrap();
-    eventually("a refusal", async || {
-        exchange(member.connect().await, &large).await.status == 503
+    // If the complete request gets the budget first, the stalled request may time out instead.
+    let stalled = eventually("a refusal", async || {
+        let mut stalled = member.connect().await;
+        stalled.write_all(&large[..100_000]).await.unwrap();
+        let reply = exchange(member.connect().await, &large).await;
+        (reply.status == 503).then_some(stalled)
     })
     .await;
     assert_eq!(member.send("POST /", "", "small").await.status, 200);
