@@ -8,7 +8,7 @@ use quorate::config::HostConfig;
 use quorate::host::SharedFileLog;
 use quorate::machine::Raw;
 use quorate::{Host, Node, NodeId, Raft, Tcp};
-use tempfile::TempDir;
+use quorate_tests::ClusterSetup;
 use tokio::runtime::Handle;
 
 pub(crate) const COMMAND: Raw = Raw(Bytes::from_static(&[7; 256]));
@@ -25,36 +25,22 @@ pub(crate) struct Cluster {
     /// The members of each group.
     groups: Vec<Vec<Node<Sink>>>,
     runtimes: [Handle; 3],
-    _directory: TempDir,
-}
-
-/// Returns the connected TCP transports of three members.
-async fn transports() -> Result<Vec<Tcp>, Failure> {
-    let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await?;
-    let peers: Vec<_> = IDS
-        .iter()
-        .zip(&listeners)
-        .map(|(id, it)| (*id, it.local_addr().to_string()))
-        .collect();
-    Ok(IDS
-        .iter()
-        .zip(listeners)
-        .map(|(id, listener)| listener.with_peers(*id, &peers[..]))
-        .collect())
+    /// Owns the directories of the hosts.
+    _setup: ClusterSetup<Raft, SharedFileLog, Tcp>,
 }
 
 impl Cluster {
     /// Starts a host on each of `runtimes`, with `groups` groups. Returns once each group has
     /// completed a write.
     pub(crate) async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {
-        let directory = tempfile::tempdir()?;
+        let setup = ClusterSetup::new("bench", IDS)
+            .logs(|path| SharedFileLog::open(path).expect("the directory is new"))
+            .on_tcp();
         let mut hosts = Vec::new();
-        for ((id, tcp), runtime) in IDS.into_iter().zip(transports().await?).zip(runtimes) {
+        for (id, runtime) in IDS.into_iter().zip(runtimes) {
             let _entered = runtime.enter();
-            let host = Host::builder("bench", id)
-                .engine::<Raft>()
-                .storage(SharedFileLog::open(directory.path().join(id.to_string()))?)
-                .transport(tcp)
+            let host = setup
+                .host_builder(id)
                 .config(HostConfig::default().quiesce_after_heartbeats(AWAKE_HEARTBEATS));
             hosts.push(host.start()?);
         }
@@ -73,7 +59,7 @@ impl Cluster {
             hosts,
             groups: started,
             runtimes: runtimes.clone(),
-            _directory: directory,
+            _setup: setup,
         })
     }
 

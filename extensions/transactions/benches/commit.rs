@@ -7,7 +7,6 @@
 //! Run `cargo bench -p quorate-transactions --bench commit`; `-- --help` lists the options.
 
 use std::error::Error;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,12 +16,12 @@ use futures::future::{join_all, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use imbl::OrdMap;
 use quorate::host::SharedFileLog;
-use quorate::{ApplyContext, Host, Queryable, Raft, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Host, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
 use quorate_client::{ClientAccess, ClientListener, Permission};
 use quorate_consensus_api::Prng;
 use quorate_load::{Table as Figures, closed_loop, rounds};
 use quorate_partitions::{Partition, Partitions, RemotePartitions};
-use quorate_tests::TcpNetwork;
+use quorate_tests::ClusterSetup;
 use quorate_transactions::{Table, TableConfig, Tablet, Transaction};
 use serde::{Deserialize, Serialize};
 
@@ -356,25 +355,29 @@ async fn hot_key(targets: &Arc<Targets>, count: usize, duration: Duration) -> Re
 struct Cluster<S: Partition> {
     hosts: Vec<Host<Raft>>,
     partitions: Vec<Partitions<S>>,
+    /// Owns the directories of the hosts.
+    _setup: ClusterSetup<Raft, SharedFileLog, Tcp>,
 }
 
 impl<S: Partition + Default> Cluster<S> {
-    async fn start(directory: &Path) -> Result<Self> {
-        let network = TcpNetwork::new(HOSTS);
+    async fn start() -> Result<Self> {
+        let setup = ClusterSetup::new(CLUSTER, HOSTS)
+            .logs(|path| SharedFileLog::open(path).expect("the directory is new"))
+            .on_tcp();
         let mut hosts = Vec::new();
         let mut partitions = Vec::new();
         for id in HOSTS {
-            let host = Host::builder(CLUSTER, id)
-                .storage(SharedFileLog::open(directory.join(id.to_string()))?)
-                .transport(network.transport(id))
-                .engine::<Raft>()
-                .start()?;
+            let host = setup.start_host(id);
             let builder = Partitions::open(&host).hosts(HOSTS);
             partitions.push(builder.by_hash(PARTITIONS as u32).start()?);
             hosts.push(host);
         }
         try_join_all(partitions.iter().map(Partitions::ready)).await?;
-        Ok(Self { hosts, partitions })
+        Ok(Self {
+            hosts,
+            partitions,
+            _setup: setup,
+        })
     }
 
     async fn shutdown(self) {
@@ -407,9 +410,8 @@ async fn main() -> Result<()> {
         options = Options::SHORT;
     }
     let duration = Duration::try_from_secs_f64(options.seconds)?;
-    let directory = tempfile::tempdir()?;
-    let of_table = Cluster::<Tablet>::start(&directory.path().join("table")).await?;
-    let of_values = Cluster::<Values>::start(&directory.path().join("values")).await?;
+    let of_table = Cluster::<Tablet>::start().await?;
+    let of_values = Cluster::<Values>::start().await?;
 
     let config = TableConfig::default()
         .history_bytes_max(RETAINED_BYTES_MAX)
