@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::report::{header, row};
 use benches::Failure;
-use benches::clusters::{Cluster, MeasuredEngine, PAYLOAD_BYTES, command};
+use benches::clusters::{InProcessCluster, MeasuredEngine, PAYLOAD_BYTES, command};
 use benches::load::closed_loop;
 use benches::slow_disk::DiskFaults;
 
@@ -22,8 +22,8 @@ const CLIENTS: usize = 64;
 const APPLY_AHEAD: [(&str, usize); 2] = [("applied once durable", 0), ("applied ahead", 16 << 20)];
 
 /// Starts a durable cluster of three nodes with `apply_ahead_bytes_max`.
-async fn start_cluster(apply_ahead_bytes_max: usize) -> Result<Cluster, Failure> {
-    Cluster::durable_with::<MeasuredEngine>(
+async fn start_cluster(apply_ahead_bytes_max: usize) -> Result<InProcessCluster, Failure> {
+    InProcessCluster::durable_with::<MeasuredEngine>(
         3,
         NodeConfig::default().apply_ahead_bytes_max(apply_ahead_bytes_max),
     )
@@ -76,7 +76,7 @@ pub(crate) async fn stalls(time: Duration) -> Result<(), Failure> {
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
 async fn stall(
     name: &str,
-    cluster: &Cluster,
+    cluster: &InProcessCluster,
     disk: &DiskFaults,
     time: Duration,
 ) -> Result<(), Failure> {

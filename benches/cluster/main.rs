@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 
 use benches::Failure;
-use benches::clusters::{Cluster, PAYLOAD_BYTES};
+use benches::clusters::{InProcessCluster, PAYLOAD_BYTES};
 use benches::sync_latency::sync_latency;
 use report::{header, median_of, row};
 
@@ -96,7 +96,7 @@ fn main() -> Result<(), Failure> {
                 Table::Memory => {
                     writes(
                         "writes, in memory",
-                        Cluster::in_memory(3).await?,
+                        InProcessCluster::in_memory(3).await?,
                         &options,
                         time,
                     )
@@ -105,7 +105,7 @@ fn main() -> Result<(), Failure> {
                 Table::Durable => {
                     writes(
                         "writes, TCP and files",
-                        Cluster::durable(3).await?,
+                        InProcessCluster::durable(3).await?,
                         &options,
                         time,
                     )
@@ -142,7 +142,7 @@ fn bare_sync(time: Duration) -> Result<(), Failure> {
 /// Prints the write throughput and latency of `cluster`, and stops the cluster.
 async fn writes(
     title: &str,
-    cluster: Cluster,
+    cluster: InProcessCluster,
     options: &Options,
     time: Duration,
 ) -> Result<(), Failure> {
@@ -165,7 +165,7 @@ async fn writes(
 
 /// Prints the throughput and latency of linearizable reads, with and without concurrent writes.
 async fn reads(rounds: usize, time: Duration) -> Result<(), Failure> {
-    let cluster = Cluster::durable(3).await?;
+    let cluster = InProcessCluster::durable(3).await?;
     header("linearizable reads, TCP and files");
     for clients in [1, 64, 1024] {
         row(

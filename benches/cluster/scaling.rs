@@ -6,17 +6,17 @@ use quorate::NodeConfig;
 
 use crate::report::{header, median_of, row};
 use benches::Failure;
-use benches::clusters::{Cluster, MeasuredEngine, PAYLOAD_BYTES};
+use benches::clusters::{InProcessCluster, MeasuredEngine, PAYLOAD_BYTES};
 use benches::median::median;
 use benches::process::memory;
 
 const MEDIA: [&str; 2] = ["in memory", "TCP and files"];
 
-async fn start(medium: &str, count: u64) -> Result<Cluster, Failure> {
+async fn start(medium: &str, count: u64) -> Result<InProcessCluster, Failure> {
     if medium == MEDIA[0] {
-        Cluster::in_memory(count).await
+        InProcessCluster::in_memory(count).await
     } else {
-        Cluster::durable(count).await
+        InProcessCluster::durable(count).await
     }
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn log_length(entries: u64, time: Duration) -> Result<(), Failu
         .entry_bytes_max(1)
         .snapshot_every_bytes(0)
         .snapshot_every_entries(u64::MAX);
-    let cluster = Cluster::durable_with::<MeasuredEngine>(3, config).await?;
+    let cluster = InProcessCluster::durable_with::<MeasuredEngine>(3, config).await?;
     println!(
         "\n| entries of {SHORT_BYTES} bytes in the log, TCP and files, {FILL_CLIENTS} clients | us per entry | all three nodes' memory, MiB |"
     );

@@ -14,7 +14,7 @@ use tokio::process::Command;
 use tokio::time::sleep;
 
 use benches::Failure;
-use benches::clusters::{Cluster, PAYLOAD_BYTES, command};
+use benches::clusters::{InProcessCluster, PAYLOAD_BYTES, command};
 
 #[global_allocator]
 static COUNTING: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -55,9 +55,9 @@ async fn allocations(time: Duration) -> Result<(), Failure> {
     );
     println!("|---|---|---|---|");
     let clusters = [
-        Cluster::in_memory(1).await?,
-        Cluster::in_memory(3).await?,
-        Cluster::durable(3).await?,
+        InProcessCluster::in_memory(1).await?,
+        InProcessCluster::in_memory(3).await?,
+        InProcessCluster::durable(3).await?,
     ];
     for (name, clients, batch) in WORKLOADS {
         let mut cells = Vec::new();
@@ -90,7 +90,7 @@ async fn allocations(time: Duration) -> Result<(), Failure> {
 
 /// Returns the allocations of a call of `propose_batch` itself, before any node receives the
 /// request.
-async fn call_allocations(cluster: &Cluster) -> Result<usize, Failure> {
+async fn call_allocations(cluster: &InProcessCluster) -> Result<usize, Failure> {
     let mut fewest = usize::MAX;
     for _ in 0..BATCH {
         let commands = std::iter::repeat_n(command(PAYLOAD_BYTES)?, BATCH);
@@ -127,7 +127,7 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
         names[1..].join(" | ")
     );
     println!("|---|---|{}", "---|".repeat(CALLS.len()));
-    let cluster = Cluster::durable(3).await?;
+    let cluster = InProcessCluster::durable(3).await?;
     // Warm up, so that one-time costs are not counted.
     cluster.writes(64, 1, PAYLOAD_BYTES, time).await?;
     for (name, clients, batch) in [

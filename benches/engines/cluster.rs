@@ -1,4 +1,4 @@
-//! [`Cluster`]: three processes on an emulated network, and the measurements on them.
+//! [`EmulatedCluster`]: three processes on an emulated network, and the measurements on them.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) fn network() -> std::io::Result<Network> {
 }
 
 /// A running cluster with new logs. The member with the ID 1 has the index 0, and runs on host 0.
-pub(crate) struct Cluster {
+pub(crate) struct EmulatedCluster {
     members: Vec<Member>,
     /// The index of the leader.
     leader: usize,
@@ -53,7 +53,7 @@ pub(crate) struct Cluster {
     _directory: TempDir,
 }
 
-impl Cluster {
+impl EmulatedCluster {
     /// Starts the members, and waits until each member has acknowledged a write.
     pub(crate) fn start<E: Engine>() -> Result<Self, Failure> {
         let network = network()?;

@@ -16,7 +16,7 @@ use benches::clients::Load;
 use benches::load::{Latency, Table, rounds};
 use benches::sync_latency::sync_latency;
 use benches::{Failure, member, process};
-use cluster::{Cluster, Fault, MEMBERS, Writers};
+use cluster::{EmulatedCluster, Fault, MEMBERS, Writers};
 
 /// Compares Raft, Multi-Paxos and leaderless Paxos on an emulated network.
 #[derive(Parser)]
@@ -40,7 +40,7 @@ struct Column {
     title: &'static str,
     /// The name in the arguments of a member.
     engine: &'static str,
-    start_cluster: fn() -> Result<Cluster, Failure>,
+    start_cluster: fn() -> Result<EmulatedCluster, Failure>,
     run_member: fn(&[String]) -> Result<(), Failure>,
 }
 
@@ -49,7 +49,7 @@ impl Column {
         Self {
             title,
             engine: E::NAME.0,
-            start_cluster: Cluster::start::<E>,
+            start_cluster: EmulatedCluster::start::<E>,
             run_member: member::run::<E>,
         }
     }

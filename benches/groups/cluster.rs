@@ -1,4 +1,4 @@
-//! [`Cluster`]: three hosts in this process, whose groups run Raft and never quiesce.
+//! [`HostCluster`]: three hosts in this process, whose groups run Raft and never quiesce.
 
 use benches::Failure;
 use benches::sink::Sink;
@@ -20,7 +20,7 @@ const START_BATCH: usize = 500;
 const AWAKE_HEARTBEATS: u32 = 10_000;
 
 /// A cluster of three hosts with their groups.
-pub(crate) struct Cluster {
+pub(crate) struct HostCluster {
     hosts: Vec<Host<Raft>>,
     /// The members of each group.
     groups: Vec<Vec<Node<Sink>>>,
@@ -29,7 +29,7 @@ pub(crate) struct Cluster {
     _setup: ClusterSetup<Raft, SharedFileLog, Tcp>,
 }
 
-impl Cluster {
+impl HostCluster {
     /// Starts a host on each of `runtimes`, with `groups` groups. Returns once each group has
     /// completed a write.
     pub(crate) async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {

@@ -30,7 +30,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::cluster::{COMMAND, Cluster, IDS};
+use crate::cluster::{COMMAND, HostCluster, IDS};
 use crate::cpu_time::CpuTimes;
 
 const CLIENTS: usize = 256;
@@ -84,7 +84,7 @@ impl Written {
 /// groups that it leads. A client writes to its groups in turn, and shares them with other clients
 /// only if there are too few groups.
 async fn closed_load(
-    cluster: &Cluster,
+    cluster: &HostCluster,
     leaders: &[Node<Sink>],
     time: Duration,
     written: &Written,
@@ -140,7 +140,7 @@ async fn measure_writes(options: &Options, runtimes: &[Handle; 3]) -> Result<(),
     let at_rate = format!("CPU for a write at {} writes/s, µs", options.rate);
     for (round, groups) in rounds(options.rounds, options.groups.clone()) {
         eprintln!("round {}: {groups} groups", round + 1);
-        let cluster = Cluster::start(groups, runtimes).await?;
+        let cluster = HostCluster::start(groups, runtimes).await?;
         let leaders = cluster.leaders().await?;
         let written = Written::default();
         let (closed, closed_cpu) = tokio::try_join!(
@@ -165,7 +165,7 @@ async fn measure_writes(options: &Options, runtimes: &[Handle; 3]) -> Result<(),
 /// Measures the latency of single writes, 1.5 to 3.5 ms apart. A thread sleeps between them,
 /// because tokio's timer has a resolution of 1 ms.
 async fn sparse_writes(
-    cluster: &Cluster,
+    cluster: &HostCluster,
     leader: &Node<Sink>,
     time: Duration,
 ) -> Result<Latency, Failure> {
@@ -197,7 +197,7 @@ async fn sparse_writes(
 async fn measure_neighbour(options: &Options, runtimes: &[Handle; 3]) -> Result<(), Failure> {
     let mut table = Table::new("busy-neighbour", &["the busy group"]);
     let time = options.time / 2;
-    let cluster = Cluster::start(NEIGHBOURS, runtimes).await?;
+    let cluster = HostCluster::start(NEIGHBOURS, runtimes).await?;
     let leaders = cluster.leaders().await?;
     let (light, others) = leaders.split_first().ok_or("the cluster has no groups")?;
     let led_by = |is_same_host| {

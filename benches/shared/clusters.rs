@@ -1,4 +1,4 @@
-//! [`Cluster`]: an in-process cluster, and the workloads that the benchmarks run on it.
+//! [`InProcessCluster`]: an in-process cluster, and the workloads that the benchmarks run on it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -27,14 +27,14 @@ pub type MeasuredEngine = quorate::engine::DefaultEngine;
 pub const PAYLOAD_BYTES: usize = 256;
 
 /// A running cluster in this process, with a known leader.
-pub struct Cluster {
+pub struct InProcessCluster {
     nodes: Vec<Node<Sink>>,
     leader: usize,
     disks: Vec<DiskFaults>,
     _dir: TempDir,
 }
 
-impl Cluster {
+impl InProcessCluster {
     /// Starts `count` nodes with in-memory logs and an in-process network.
     pub async fn in_memory(count: u64) -> Result<Self, Failure> {
         let network = LocalNetwork::new();

@@ -1,4 +1,4 @@
-//! [`Cluster`]: the member processes, and the three measurements of a round.
+//! [`SnapshotCluster`]: the member processes, and the three measurements of a round.
 
 use std::fmt;
 use std::fs;
@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 const TRIGGER_ENTRIES: u64 = 500;
 
 /// A cluster of three member processes that hold the state.
-pub(crate) struct Cluster {
+pub(crate) struct SnapshotCluster {
     plan: Plan,
     directory: PathBuf,
     members: Vec<Process>,
@@ -61,7 +61,7 @@ pub(crate) struct Transfer {
     pub(crate) receiver: u64,
 }
 
-impl Cluster {
+impl SnapshotCluster {
     /// Starts the members, fills the state, and waits for the leader's first snapshot.
     pub(crate) fn start(plan: &Plan, directory: &Path) -> Result<Self, Failure> {
         let peers: Vec<String> = (1..)

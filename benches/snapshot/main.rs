@@ -29,7 +29,7 @@ mod state;
 use benches::Failure;
 use benches::median::median;
 use benches::process::number;
-use cluster::{Cluster, Transfer};
+use cluster::{SnapshotCluster, Transfer};
 use state::State;
 
 /// The parameters from the command line.
@@ -69,7 +69,7 @@ fn main() -> Result<(), Failure> {
 /// Runs the rounds, and prints the latencies and the memory of each.
 fn measure(plan: &Plan) -> Result<(), Failure> {
     let directory = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(plan, directory.path())?;
+    let mut cluster = SnapshotCluster::start(plan, directory.path())?;
     let rate = plan.bytes_per_second.map_or("no limit".to_owned(), |rate| {
         format!("{} MiB/s", rate >> 20)
     });

@@ -41,8 +41,8 @@ fn main() -> Result<(), Failure> {
     // The proxies run on this runtime.
     let runtime = tokio::runtime::Runtime::new()?;
     let _entered = runtime.enter();
-    let mut baseline = Cluster::start(&directory.path().join("healthy"), false)?;
-    let mut faulty = Cluster::start(&directory.path().join("troubled"), true)?;
+    let mut baseline = TroubledCluster::start(&directory.path().join("healthy"), false)?;
+    let mut faulty = TroubledCluster::start(&directory.path().join("troubled"), true)?;
     println!(
         "{CLIENTS} clients at the leader, 256 bytes, files synced; {seconds} s each, alternating"
     );
@@ -89,7 +89,7 @@ fn load(member: &mut Member, clients: usize, seconds: u64) -> Result<f64, Failur
 }
 
 /// A cluster of seven members, of which the last three are down or faulty.
-struct Cluster {
+struct TroubledCluster {
     members: Vec<Member>,
     leader: u64,
     /// The leader's generation (term) before the first measurement.
@@ -98,7 +98,7 @@ struct Cluster {
     latest_generation: String,
 }
 
-impl Cluster {
+impl TroubledCluster {
     /// Starts seven members. Then injects the faults if `is_faulty` is true, and otherwise kills
     /// the last three members.
     fn start(directory: &Path, is_faulty: bool) -> Result<Self, Failure> {

@@ -22,12 +22,12 @@ const fn ms(millis: u64) -> Duration {
 }
 
 /// Hosts with a single group, and the latencies of its writes.
-struct Cluster<E: Engine> {
+struct PlacementSimulation<E: Engine> {
     simulation: Simulation<(Host<(), E>, Node<Sum, ()>)>,
     latencies: Arc<Mutex<Vec<Duration>>>,
 }
 
-impl<E: Engine> Cluster<E> {
+impl<E: Engine> PlacementSimulation<E> {
     /// Starts a member for each configuration.
     fn start(configs: &[NodeConfig]) -> Self {
         Self::start_with(configs, 0, |_| E::Options::default())
@@ -175,7 +175,7 @@ fn priorities<const N: usize>(priorities: [u8; N]) -> [NodeConfig; N] {
 }
 
 fn idle_group_moves_once_to_highest_priority_and_quiesces<E: Engine>() {
-    let mut cluster = Cluster::<E>::start(&priorities([0, 5, 9]));
+    let mut cluster = PlacementSimulation::<E>::start(&priorities([0, 5, 9]));
     cluster.await_leader(&[3], 5 * SECOND);
     cluster.assert_stable(5 * SECOND);
     for id in [2, 3] {
@@ -190,7 +190,7 @@ fn idle_group_moves_once_to_highest_priority_and_quiesces<E: Engine>() {
     }
     assert_eq!(cluster.node(1).leader_placement(), None);
     assert!(cluster.is_quiescent());
-    let mut unplaced = Cluster::<E>::start(&priorities([0; 3]));
+    let mut unplaced = PlacementSimulation::<E>::start(&priorities([0; 3]));
     unplaced.simulation.run_for(10 * SECOND);
     let [placed, unplaced] = [cluster, unplaced].map(|mut cluster| {
         let before = cluster.simulation.traffic().frames;
@@ -211,7 +211,7 @@ fn preferred_zone_ranks_above_priority_and_fails_over_within_zone<E: Engine>() {
             .preferred_zone(Some("b".to_owned()))
             .leader_priority(priority)
     });
-    let mut cluster = Cluster::<E>::start(&configs);
+    let mut cluster = PlacementSimulation::<E>::start(&configs);
     cluster.write_at(&[1], 60 * SECOND);
     cluster.await_leader(&[4], 5 * SECOND);
     cluster.assert_stable(2 * SECOND);
@@ -233,14 +233,14 @@ fn members_that_prefer_different_zones_do_not_flap<E: Engine>() {
             .zone(zone)
             .preferred_zone(Some(preferred.to_owned()))
     });
-    let mut cluster = Cluster::<E>::start(&configs);
+    let mut cluster = PlacementSimulation::<E>::start(&configs);
     cluster.write_at(&[1], 30 * SECOND);
     cluster.await_leader(&[1], 5 * SECOND);
     cluster.assert_stable(20 * SECOND);
 }
 
 fn dead_or_lagging_preferred_member_is_not_chosen<E: Engine>() {
-    let mut cluster = Cluster::<E>::start(&priorities([1, 0, 9]));
+    let mut cluster = PlacementSimulation::<E>::start(&priorities([1, 0, 9]));
     cluster.await_leader(&[1], 5 * SECOND);
     cluster.simulation.crash(3);
     cluster.write_at(&[1], 60 * SECOND);
@@ -270,7 +270,7 @@ fn dead_or_lagging_preferred_member_is_not_chosen<E: Engine>() {
 
 fn operator_transfer_suspends_placement_for_5_minutes<E: Engine>() {
     for to in [Some(NodeId(2)), None] {
-        let mut cluster = Cluster::<E>::start(&priorities([9, 0, 0]));
+        let mut cluster = PlacementSimulation::<E>::start(&priorities([9, 0, 0]));
         cluster.await_leader(&[1], 5 * SECOND);
         cluster
             .simulation
@@ -289,7 +289,8 @@ fn operator_transfer_suspends_placement_for_5_minutes<E: Engine>() {
 }
 
 fn distant_leader_moves_to_writers_within_10_seconds<E: Engine>() {
-    let mut cluster = Cluster::<E>::at_distances(|_| NodeConfig::default(), [80, 80, 1]);
+    let mut cluster =
+        PlacementSimulation::<E>::at_distances(|_| NodeConfig::default(), [80, 80, 1]);
     cluster.write_at(&[2, 3], 60 * SECOND);
     cluster.assert_stable(2 * SECOND);
     let before = cluster.median_latency();
@@ -332,7 +333,8 @@ fn latency_gain_moves_leader_only_above_thresholds<E: Engine>() {
         ([40, 14, 40], true),
         ([1, 1, 1], false),
     ] {
-        let mut cluster = Cluster::<E>::at_distances(|_| NodeConfig::default(), round_trips);
+        let mut cluster =
+            PlacementSimulation::<E>::at_distances(|_| NodeConfig::default(), round_trips);
         cluster.write_at(&[2], 30 * SECOND);
         cluster.assert_stable(2 * SECOND);
         let before = cluster.median_latency();
@@ -354,7 +356,7 @@ fn equal_noisy_delays_cause_no_move<E: Engine>() {
     for seed in 0..3 {
         let config = NodeConfig::default().leader_placement(LeaderPlacement::Latency);
         let mut cluster =
-            Cluster::<E>::start_with(&vec![config; 3], seed, |_| E::Options::default());
+            PlacementSimulation::<E>::start_with(&vec![config; 3], seed, |_| E::Options::default());
         for (one, other) in [(1, 2), (1, 3), (2, 3)] {
             cluster
                 .simulation
@@ -367,7 +369,7 @@ fn equal_noisy_delays_cause_no_move<E: Engine>() {
 }
 
 fn latency_move_needs_sustained_writes_and_waits_for_hold_off<E: Engine>() {
-    let mut cluster = Cluster::<E>::at_distances(|_| NodeConfig::default(), [40; 3]);
+    let mut cluster = PlacementSimulation::<E>::at_distances(|_| NodeConfig::default(), [40; 3]);
     cluster.write_at(&[3], ms(1500));
     cluster.assert_stable(10 * SECOND);
     cluster.write_at(&[2], 5 * SECOND);
@@ -378,7 +380,7 @@ fn latency_move_needs_sustained_writes_and_waits_for_hold_off<E: Engine>() {
 }
 
 fn priority_ranks_above_latency<E: Engine>() {
-    let mut cluster = Cluster::<E>::at_distances(
+    let mut cluster = PlacementSimulation::<E>::at_distances(
         |id| NodeConfig::default().leader_priority((id == 1).into()),
         [80, 80, 1],
     );
@@ -389,7 +391,8 @@ fn priority_ranks_above_latency<E: Engine>() {
 #[test]
 fn raft_priority_ranks_above_leader_priority() {
     let options = |id: NodeId| RaftConfig::default().priority((id.0 == 2).into());
-    let mut cluster = Cluster::<quorate::Raft>::start_with(&priorities([0, 0, 9]), 0, options);
+    let mut cluster =
+        PlacementSimulation::<quorate::Raft>::start_with(&priorities([0, 0, 9]), 0, options);
     cluster.write_at(&[1], 30 * SECOND);
     cluster.await_leader(&[2], 5 * SECOND);
     cluster.assert_stable(25 * SECOND);

@@ -107,7 +107,7 @@ impl Transport for Pausable {
 }
 
 /// Three nodes in virtual time, with the switches of their faults.
-struct Cluster {
+struct PausableCluster {
     /// The leader, or any node if the engine has no leader.
     leader: Node<Sum>,
     follower: Node<Sum>,
@@ -117,7 +117,7 @@ struct Cluster {
     disks: Arc<DiskFaults>,
 }
 
-impl Cluster {
+impl PausableCluster {
     async fn start(config: NodeConfig, round_trip: Duration) -> Self {
         println!("engine {}", selected::name());
         let links = Links::with_round_trip(3, round_trip);
@@ -170,7 +170,7 @@ async fn stall(disk: &DiskFaults) {
 
 #[tokio::test(start_paused = true)]
 async fn paused_members_delay_forward_or_quorum() {
-    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
+    let cluster = PausableCluster::start(inline_config(), Duration::ZERO).await;
     for (node, stage) in cluster.callers() {
         cluster.pause_all_but(node);
         let line = explain(node.propose(1)).await;
@@ -195,7 +195,7 @@ async fn paused_members_delay_forward_or_quorum() {
 
 #[tokio::test(start_paused = true)]
 async fn stalled_disks_delay_sync() {
-    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
+    let cluster = PausableCluster::start(inline_config(), Duration::ZERO).await;
     for (node, _) in cluster.callers() {
         let line = explain(async { tokio::join!(stall(&cluster.disks), node.propose(1)) }).await;
         assert_spent_in(&line, "sync", FAULT);
@@ -205,7 +205,7 @@ async fn stalled_disks_delay_sync() {
 #[tokio::test(start_paused = true)]
 async fn slow_network_delays_forward_and_quorum() {
     let round_trip = Duration::from_millis(200);
-    let cluster = Cluster::start(
+    let cluster = PausableCluster::start(
         inline_config().request_latency_max(round_trip / 2),
         round_trip,
     )
@@ -226,7 +226,7 @@ async fn wait_for_request_budget_delays_queue() {
     let config = inline_config()
         .request_bytes_max(100)
         .command_bytes_max(100);
-    let cluster = Cluster::start(config, round_trip).await;
+    let cluster = PausableCluster::start(config, round_trip).await;
     let line = explain(join_all([1, 2].map(|add| cluster.leader.propose(add)))).await;
     assert_spent_in(&line, "queue", round_trip);
     assert_spent_in(&line, "quorum", round_trip);
@@ -235,7 +235,7 @@ async fn wait_for_request_budget_delays_queue() {
 #[tokio::test(start_paused = true)]
 async fn request_that_times_out_is_logged_with_error_and_last_stage() {
     for position in 0..2 {
-        let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
+        let cluster = PausableCluster::start(inline_config(), Duration::ZERO).await;
         let (node, stage) = cluster.callers()[position];
         let deadline = node.request_timeout();
         let assert_failed_in = |line: Line, stage| {
@@ -253,7 +253,7 @@ async fn request_that_times_out_is_logged_with_error_and_last_stage() {
 
 #[tokio::test(start_paused = true)]
 async fn request_whose_caller_gave_up_is_logged_when_it_ends() {
-    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
+    let cluster = PausableCluster::start(inline_config(), Duration::ZERO).await;
     let node = &cluster.leader;
     cluster.pause_all_but(node);
     let lines = slow_lines(async {
@@ -280,7 +280,7 @@ async fn histogram<S: StateMachine>(node: &Node<S>, name: &str) -> (u64, f64) {
 
 #[tokio::test(start_paused = true)]
 async fn many_slow_requests_get_one_line_and_all_are_in_histograms() {
-    let cluster = Cluster::start(inline_config(), Duration::ZERO).await;
+    let cluster = PausableCluster::start(inline_config(), Duration::ZERO).await;
     let node = &cluster.follower;
     assert!(slow_lines(node.propose(1)).await.is_empty());
     cluster.pause_all_but(node);

@@ -352,14 +352,14 @@ async fn hot_key(targets: &Arc<Targets>, count: usize, duration: Duration) -> Re
 }
 
 /// Three hosts, and the partitions on each host.
-struct Cluster<S: Partition> {
+struct PartitionedHosts<S: Partition> {
     hosts: Vec<Host<Raft>>,
     partitions: Vec<Partitions<S>>,
     /// Owns the directories of the hosts.
     _setup: ClusterSetup<Raft, SharedFileLog, Tcp>,
 }
 
-impl<S: Partition + Default> Cluster<S> {
+impl<S: Partition + Default> PartitionedHosts<S> {
     async fn start() -> Result<Self> {
         let setup = ClusterSetup::new(CLUSTER, HOSTS)
             .logs(|path| SharedFileLog::open(path).expect("the directory is new"))
@@ -410,8 +410,8 @@ async fn main() -> Result<()> {
         options = Options::SHORT;
     }
     let duration = Duration::try_from_secs_f64(options.seconds)?;
-    let of_table = Cluster::<Tablet>::start().await?;
-    let of_values = Cluster::<Values>::start().await?;
+    let of_table = PartitionedHosts::<Tablet>::start().await?;
+    let of_values = PartitionedHosts::<Values>::start().await?;
 
     let config = TableConfig::default()
         .history_bytes_max(RETAINED_BYTES_MAX)

@@ -135,13 +135,13 @@ impl Dials {
 }
 
 /// The members of a cluster, each with a listener at its [`address`].
-struct Cluster {
+struct ListeningCluster {
     members: TestCluster<Sum>,
     network: DuplexNetwork,
     listeners: BTreeMap<u64, ClientListener>,
 }
 
-impl Cluster {
+impl ListeningCluster {
     fn start<E: Engine>() -> Self {
         let mut cluster = Self {
             members: ClusterSetup::<E>::new("sums", 1..=3).start(Sum::default),
@@ -177,7 +177,7 @@ impl Cluster {
 }
 
 pub(crate) async fn busy_and_idle_clients_outlive_all_original_members<E: Engine>() {
-    let mut cluster = Cluster::start::<E>();
+    let mut cluster = ListeningCluster::start::<E>();
     let dials = [(); 3].map(|()| Dials::new(&cluster.network));
     let busy = dials[0].client("sums", &address(1), secret(2));
     let idle = dials[1].client("", &address(1), secret(3));
@@ -221,7 +221,7 @@ pub(crate) async fn busy_and_idle_clients_outlive_all_original_members<E: Engine
 }
 
 pub(crate) async fn archiver_outlives_its_only_given_member<E: Engine>() {
-    let mut cluster = Cluster::start::<E>();
+    let mut cluster = ListeningCluster::start::<E>();
     let dials = Dials::new(&cluster.network);
     let admin = AdminClient::with_credentials("", [address(1)], dials.credentials(secret(1)));
     let directory = tempfile::tempdir().unwrap();
@@ -313,7 +313,7 @@ pub(crate) async fn other_cluster_at_given_address_gets_no_command<E: Engine>() 
 }
 
 pub(crate) async fn only_rejection_of_new_client_ends_request_at_once<E: Engine>() {
-    let mut cluster = Cluster::start::<E>();
+    let mut cluster = ListeningCluster::start::<E>();
     let dials = Dials::new(&cluster.network);
     for (name, byte, cause) in [("sums", 9, "secret"), ("other", 2, "not to other")] {
         let credentials = dials.credentials(secret(byte));
@@ -337,7 +337,7 @@ pub(crate) async fn only_rejection_of_new_client_ends_request_at_once<E: Engine>
     let _waiting = WaitingListener::serve(incoming, "sums", access(), String::new).unwrap();
     let dials = Dials::new(&cluster.network);
     let client = dials.client("sums", &address(1), secret(2));
-    let admit_later = async |cluster: &mut Cluster| {
+    let admit_later = async |cluster: &mut ListeningCluster| {
         let before = dials.count(&address(1));
         eventually("retries", async || dials.count(&address(1)) > before + 6).await;
         cluster.serve(1, access());
@@ -438,7 +438,7 @@ mod encrypted {
     fn advertised_host_is_server_name<E: Engine>() {
         super::super::run(async || {
             let authority = Authority::default();
-            let mut cluster = Cluster::start::<E>();
+            let mut cluster = ListeningCluster::start::<E>();
             // The certificate of member 3 has the name of the given address, and not its own name.
             for (id, name) in [(1, 1), (2, 2), (3, 1)] {
                 let [certificate, key] = authority.issue(&[&format!("node-{name}.example")]);

@@ -1,4 +1,4 @@
-//! [`Cluster`]: the members as processes, each with its own network address, data directory, wall
+//! [`NemesisCluster`]: the members as processes, each with its own network address, data directory, wall
 //! clock and log file.
 
 use std::collections::BTreeMap;
@@ -58,7 +58,7 @@ struct Member {
 }
 
 /// The members of a run, and their network.
-pub(crate) struct Cluster {
+pub(crate) struct NemesisCluster {
     pub(crate) network: Network,
     /// The working directory of all programs.
     pub(crate) directory: PathBuf,
@@ -113,7 +113,7 @@ pub(crate) fn data(id: u64) -> String {
     format!("data-{id}")
 }
 
-impl Cluster {
+impl NemesisCluster {
     /// Creates the network, without members.
     pub(crate) fn new(directory: &Path) -> Result<Self> {
         let network = Network::new(MACHINES + 1).map_err(|error| match error.kind() {

@@ -5,7 +5,7 @@ use clap::ValueEnum;
 use quorate_network::Link;
 use quorate_testkit::Random;
 
-use crate::cluster::{CLIENT_HOST, Cluster, host};
+use crate::cluster::{CLIENT_HOST, NemesisCluster, host};
 
 /// The sizes of a jump of the wall clock, in seconds. The limits for a clock's error are 10 s and 1
 /// day.
@@ -41,7 +41,7 @@ impl Fault {
     /// the fault had no effect.
     pub(crate) fn inject(
         self,
-        cluster: &Cluster,
+        cluster: &NemesisCluster,
         victim: u64,
         random: &mut Random,
         hold: impl FnOnce() -> Result<()>,
@@ -106,7 +106,7 @@ impl Fault {
 
 /// Drops all packets on these links while `hold` runs. Returns false if no packet was sent on them.
 fn cut(
-    cluster: &Cluster,
+    cluster: &NemesisCluster,
     links: impl IntoIterator<Item = (usize, usize)>,
     hold: impl FnOnce() -> Result<()>,
 ) -> Result<bool> {

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::ValueEnum;
 use quorate_testkit::Random;
 
-use crate::cluster::{CLIENT_HOST, Cluster, TIMEOUT};
+use crate::cluster::{CLIENT_HOST, NemesisCluster, TIMEOUT};
 use crate::faults::Fault;
 use crate::options::{Options, SystemName};
 use crate::systems::{self, Change, Operator, STALE_MEMBER};
@@ -27,7 +27,7 @@ const MISSES_MAX: usize = 10;
 
 struct Run<'a> {
     options: &'a Options,
-    cluster: &'a Cluster,
+    cluster: &'a NemesisCluster,
     operator: &'a dyn Operator,
     workloads: &'a [&'a dyn Workload],
     random: Random,
@@ -53,7 +53,7 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<()> {
         !options.recover || has_partitions,
         "--recover needs --system bank or disk-partitions"
     );
-    let cluster = Cluster::new(directory)?;
+    let cluster = NemesisCluster::new(directory)?;
     cluster.program(registers::PORCUPINE)?;
     cluster.announce(format_args!(
         "{} on {}, seed {}",

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Failure;
 use member::{Figures, Load, Pace};
-use processes::Cluster;
+use processes::ComparedCluster;
 
 /// The median latency at the sustained rate is the round trip plus this time.
 const QUEUEING_DELAY: Duration = Duration::from_millis(50);
@@ -111,7 +111,7 @@ pub fn compare(options: &Options) -> Result<(), Failure> {
 /// The running clusters, and the results so far.
 struct Comparison<'a> {
     options: &'a Options,
-    clusters: BTreeMap<System, Cluster>,
+    clusters: BTreeMap<System, ComparedCluster>,
     failures: Vec<String>,
     headline: Table,
     rates: Table,
@@ -226,7 +226,7 @@ impl Comparison<'_> {
         };
         let mut cluster = match self.clusters.remove(&system) {
             Some(cluster) => cluster,
-            None => Cluster::start(system, self.options)?,
+            None => ComparedCluster::start(system, self.options)?,
         };
         let title = format!("{round_trip:?}, {}, {pace:?}", system.name());
         match cluster.measure(round_trip, load) {

@@ -1,4 +1,4 @@
-//! [`Cluster`]: the member processes of one system, on an emulated network of their own.
+//! [`ComparedCluster`]: the member processes of one system, on an emulated network of their own.
 
 use std::net::SocketAddr;
 use std::thread::sleep;
@@ -18,14 +18,14 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster. Dropping the value kills the processes.
-pub(super) struct Cluster {
+pub(super) struct ComparedCluster {
     members: Vec<Process>,
     system: System,
     network: Network,
     directory: TempDir,
 }
 
-impl Cluster {
+impl ComparedCluster {
     pub(super) fn start(system: System, options: &Options) -> Result<Self, Failure> {
         let network = Network::new(MEMBERS)?;
         let directory = tempfile::tempdir()?;

@@ -1,4 +1,4 @@
-//! [`Cluster`]: members with TLS, whose common settings are in a file.
+//! [`RemindersCluster`]: members with TLS, whose common settings are in a file.
 
 use std::fs;
 use std::process::Command;
@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_reminders");
 const SERVICE_SECRET: &str = "the secret of the service's clients";
 
-pub(crate) struct Cluster {
+pub(crate) struct RemindersCluster {
     pub(crate) members: ProcessCluster,
     pub(crate) name: &'static str,
 }
 
-impl Cluster {
+impl RemindersCluster {
     /// Writes the files of a cluster of members 1 to 3, and starts no member.
     pub(crate) fn new(engine: &str) -> Self {
         let members = ProcessCluster::default();

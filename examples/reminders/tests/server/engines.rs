@@ -5,13 +5,13 @@ use std::fs;
 use quorate_tests::copy_directory;
 use quorate_tests::process::is_installed;
 
-use crate::cluster::Cluster;
+use crate::cluster::RemindersCluster;
 
 const DAY_MS: u64 = 86_400_000;
 const IDS: [u64; 4] = [1, 2, 3, 4];
 
 /// Does what an operator does on each machine: copies all logs, and runs the command.
-fn change_engine(cluster: &Cluster, engine: &str) {
+fn change_engine(cluster: &RemindersCluster, engine: &str) {
     for id in IDS {
         let copies = IDS.map(|other| {
             let copy = format!("copies/{other}");
@@ -31,7 +31,7 @@ fn change_engine_through_all_engines_keeps_writes_keys_and_timers() {
     if !is_installed("curl", "change_engine") {
         return;
     }
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = RemindersCluster::new("raft");
     IDS.into_iter().for_each(|id| cluster.start(id, ""));
     // Only the log has the address of member 4.
     let address = cluster.members.address(4, "peer");

@@ -3,7 +3,7 @@
 use quorate_tests::process::is_installed;
 use serde_json::{Value, json};
 
-use crate::cluster::Cluster;
+use crate::cluster::RemindersCluster;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -11,7 +11,7 @@ fn life_cycle(engine: &str) {
     if !is_installed("curl", "life_cycle") {
         return;
     }
-    let mut cluster = Cluster::new(engine);
+    let mut cluster = RemindersCluster::new(engine);
     (1..=3).for_each(|id| cluster.start(id, ""));
     assert_eq!(cluster.add(1, DAY_MS, "dentist"), 1);
     assert_eq!(cluster.add(2, 10, "tea"), 2);

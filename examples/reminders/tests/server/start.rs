@@ -9,7 +9,7 @@ use quorate_tests::process::output_of;
 use quorate_tests::process_cluster::ProcessCluster;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, PROGRAM};
+use crate::cluster::{PROGRAM, RemindersCluster};
 
 const ALONE: &str =
     "serve --id 1 --data {data} --peer 1={host}:{peer} --client-listen {host}:{client}";
@@ -125,7 +125,7 @@ fn serve_with_unprotected_ports_warns_about_each() {
 
 #[test]
 fn sighup_reloads_secret_of_operators() {
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = RemindersCluster::new("raft");
     cluster.start(1, "--peer 1={host}:{peer}");
     cluster
         .members

@@ -1,4 +1,4 @@
-//! [`Cluster`]: members of the example as processes, and what the system reports about them.
+//! [`MeasuredCluster`]: members of the example as processes, and what the system reports about them.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -20,12 +20,12 @@ use crate::Failure;
 const TIMEOUT: Duration = Duration::from_secs(900);
 
 /// Members with the ports "peer" and "client".
-pub(crate) struct Cluster {
+pub(crate) struct MeasuredCluster {
     pub(crate) members: ProcessCluster,
     secret: Secret,
 }
 
-impl Cluster {
+impl MeasuredCluster {
     pub(crate) fn new(directory: TempDir) -> Result<Self, Failure> {
         let members = ProcessCluster::in_directory(directory);
         let secret =

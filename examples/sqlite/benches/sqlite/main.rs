@@ -21,7 +21,7 @@ use replicated_sqlite::{Command, Sqlite, Statement};
 use rusqlite::Connection;
 use tokio::task::JoinHandle;
 
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -135,7 +135,7 @@ fn copy(file: &Path) -> Result<f64, Failure> {
 }
 
 struct Benchmark {
-    cluster: Cluster,
+    cluster: MeasuredCluster,
     options: Options,
     /// The number of acknowledged transactions.
     written: Arc<AtomicU64>,
@@ -315,7 +315,7 @@ async fn main() -> Result<(), Failure> {
     Connection::open(&file)?.execute_batch(&accounts::create(options.mebibytes))?;
     File::open(&file)?.sync_all()?;
     let mut bench = Benchmark {
-        cluster: Cluster::new(directory)?,
+        cluster: MeasuredCluster::new(directory)?,
         options,
         written: Arc::default(),
     };

@@ -42,7 +42,7 @@ const INITIAL: &str = "
 type Calls = Arc<Mutex<Vec<(String, String)>>>;
 
 /// Members with the ports "peer", "client" and "feed".
-struct Cluster {
+struct SqliteCluster {
     members: ProcessCluster,
     name: String,
     engine: &'static str,
@@ -75,7 +75,7 @@ async fn receive_webhook(calls: Calls) -> String {
     url
 }
 
-impl Cluster {
+impl SqliteCluster {
     async fn start(engine: &'static str) -> Self {
         let members = ProcessCluster::default();
         members.write_file("secret", "a secret that all members share");
@@ -245,7 +245,7 @@ fn transfer(account: i64, amount: i64) -> Command {
 }
 
 async fn members_serve_timer_webhook_and_feed<E: Engine>() {
-    let mut cluster = Cluster::start(E::NAME.0).await;
+    let mut cluster = SqliteCluster::start(E::NAME.0).await;
     let client = cluster.client(1..=3);
     let select = async |sql: &str| client.query(&vec![Statement::new(sql)]).await.unwrap();
     let timer = r#"["INSERT INTO quorate_timers VALUES (1, (unixepoch() + 2) * 1000, ?) RETURNING id",
@@ -346,7 +346,7 @@ fn assert_events_arrived_in_order(calls: &Calls) {
     assert_eq!(bodies, (5..=TRANSFERS).step_by(5).collect::<Vec<_>>());
 }
 
-async fn assert_replicas_are_equal(cluster: &Cluster) {
+async fn assert_replicas_are_equal(cluster: &SqliteCluster) {
     // Each member publishes its client address after its start. That write must not fall between
     // the reads below.
     let unpublished = vec![Statement::new(
@@ -385,8 +385,8 @@ async fn assert_replicas_are_equal(cluster: &Cluster) {
 }
 
 async fn database_is_recovered_and_restored<E: Engine>() {
-    let mut cluster = Cluster::start(E::NAME.0).await;
-    let add = async |cluster: &Cluster, amount: i64| {
+    let mut cluster = SqliteCluster::start(E::NAME.0).await;
+    let add = async |cluster: &SqliteCluster, amount: i64| {
         let sql = format!(
             "UPDATE accounts SET balance = balance + {amount} WHERE id = 1 RETURNING balance"
         );
@@ -450,7 +450,7 @@ async fn database_is_recovered_and_restored<E: Engine>() {
 
 #[tokio::test]
 async fn dropped_table_is_restored_from_archive() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = SqliteCluster::start("raft").await;
     cluster.run(&["execute", "SELECT 1"]).await;
     let arguments = "--secret-file secret --endpoint {host}:{client} archive archive";
     let quorate = quorate_tests::programs::operator_tool();

@@ -1,4 +1,4 @@
-//! [`Cluster`]: the member processes of one program, on an emulated network of their own.
+//! [`ComparedCluster`]: the member processes of one program, on an emulated network of their own.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,7 +29,7 @@ const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
 /// The members of a cluster. Member `n` runs on host `n`. Dropping the value kills the processes.
-pub struct Cluster {
+pub struct ComparedCluster {
     pub program: Program,
     pub network: Network,
     pub members: Vec<Process>,
@@ -47,7 +47,7 @@ pub fn uniform_network(hosts: usize, round_trip: Duration) -> Result<Network, Fa
     Ok(network)
 }
 
-impl Cluster {
+impl ComparedCluster {
     /// Starts a member on each host of `network`. Does not wait for a leader.
     pub fn start(program: &Program, network: Network) -> Result<Self, Failure> {
         let size = network.hosts();

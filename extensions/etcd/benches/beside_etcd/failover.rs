@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::client::{Client, VALUE};
-use crate::cluster::{Cluster, FEW_KEYS, TIMEOUT, uniform_network};
+use crate::cluster::{ComparedCluster, FEW_KEYS, TIMEOUT, uniform_network};
 use crate::comparison::{Comparison, Figures, table_of_cases};
 use crate::program::Program;
 use crate::requests::{Request, key};
@@ -51,7 +51,7 @@ pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
 
 /// Injects `fault` into a new cluster of `program`.
 fn fail_over(program: &Program, fault: Fault) -> Result<Figures, Failure> {
-    let cluster = Cluster::start(program, uniform_network(3, REGION)?)?;
+    let cluster = ComparedCluster::start(program, uniform_network(3, REGION)?)?;
     cluster.leader()?;
     (0..cluster.network.hosts()).try_for_each(|host| cluster.wait_for_write(host))?;
     let leader = cluster.leader()?;

@@ -6,14 +6,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::client::{Client, VALUE};
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::comparison::{Comparison, Figures, table_of_cases};
 use crate::{Failure, RACK, milliseconds, runtime};
 
 const SYNC_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Publishes the rows of the programs with their default settings.
-pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<(), Failure> {
+pub fn measure(
+    comparison: &mut Comparison<'_>,
+    clusters: &[ComparedCluster],
+) -> Result<(), Failure> {
     let figures = [
         "duration, ms",
         "slowest put meanwhile, ms",
@@ -34,7 +37,7 @@ pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<
     Ok(table.publish()?)
 }
 
-fn measure_list(cluster: &Cluster, leader: usize) -> Result<Figures, Failure> {
+fn measure_list(cluster: &ComparedCluster, leader: usize) -> Result<Figures, Failure> {
     let url = cluster.client_url(leader);
     let (time, slowest_put, slowest_sync) =
         with_concurrent_puts(&url, || runtime()?.block_on(list(&url, cluster.keys)))?;

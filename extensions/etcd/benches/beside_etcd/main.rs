@@ -43,7 +43,7 @@ use std::time::Duration;
 use quorate_network::Network;
 use tokio::runtime::{Builder, Runtime};
 
-use cluster::Cluster;
+use cluster::ComparedCluster;
 use comparison::Comparison;
 use options::{Case, Options};
 use program::Program;
@@ -67,7 +67,7 @@ fn milliseconds(time: Duration) -> f64 {
 fn measure(
     case: Case,
     comparison: &mut Comparison<'_>,
-    large: &mut Vec<Cluster>,
+    large: &mut Vec<ComparedCluster>,
 ) -> Result<(), Failure> {
     if !case.has_large_state() {
         large.clear();

@@ -11,10 +11,10 @@ use std::path::Path;
 use quorate_load::Table;
 
 use crate::Failure;
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 
 /// Publishes a row for each cluster, with a sample for each member.
-pub fn measure(clusters: &[Cluster]) -> Result<(), Failure> {
+pub fn measure(clusters: &[ComparedCluster]) -> Result<(), Failure> {
     let mut table = Table::new("etcd-memory", &["server"]);
     for cluster in clusters {
         let row = [cluster.program.name.as_str()];

@@ -15,7 +15,7 @@ use quorate_lock::lock;
 use quorate_network::{Link, Network};
 use tokio::time::timeout;
 
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::comparison::{Comparison, Figures};
 use crate::options::Options;
 use crate::program::{Kind, Program};
@@ -74,7 +74,7 @@ fn measure_round(program: &Program, options: &Options) -> Result<Figures, Failur
         megabits_per_second: NonZeroU32::new(LINK_MEGABITS).filter(|_| is_thin),
         ..Link::with_round_trip(REGION)
     });
-    let cluster = Cluster::start(program, network)?;
+    let cluster = ComparedCluster::start(program, network)?;
     let leader = wait_until_ready(&cluster)?;
     let divisor = if options.short { 10 } else { 1 };
     let time = MEASURED_TIME / divisor;

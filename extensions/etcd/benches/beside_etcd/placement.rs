@@ -8,7 +8,7 @@ use quorate_load::OpenLoop;
 use quorate_network::{Link, Network};
 
 use crate::client::VALUE;
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::comparison::{Comparison, table_of_cases};
 use crate::program::{Kind, Program};
 use crate::requests::{LATENCIES, PACED_RATE, Request, open_loop, paced};
@@ -30,7 +30,8 @@ pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
     let mut table = table_of_cases("placement");
     let programs = comparison.programs;
     let time = comparison.options.seconds / 2;
-    let write = |cluster: &Cluster| paced(cluster, &CLOSE_HOSTS, Request::Write(VALUE), time);
+    let write =
+        |cluster: &ComparedCluster| paced(cluster, &CLOSE_HOSTS, Request::Write(VALUE), time);
     let clusters = programs
         .iter()
         .map(start_with_far_leader)
@@ -66,10 +67,10 @@ fn set_links(network: &Network) {
 
 /// Starts a cluster in which the far member has won an election. A transfer by the operator would
 /// suspend leader placement.
-fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
+fn start_with_far_leader(program: &Program) -> Result<ComparedCluster, Failure> {
     let network = Network::new(3)?;
     set_links(&network);
-    let cluster = Cluster::start(program, network)?;
+    let cluster = ComparedCluster::start(program, network)?;
     for _ in 0..ELECTIONS_MAX {
         cluster.leader()?;
         (0..cluster.network.hosts()).try_for_each(|host| cluster.wait_for_write(host))?;
@@ -95,7 +96,7 @@ fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
 
 /// Starts a cluster with leader placement, and writes until a close member leads. Returns the
 /// cluster and the time that the move took, or `None` if the program has no leader placement.
-fn start_placed(program: &Program) -> Result<Option<(Cluster, Duration)>, Failure> {
+fn start_placed(program: &Program) -> Result<Option<(ComparedCluster, Duration)>, Failure> {
     if program.kind == Kind::Etcd {
         return Ok(None);
     }

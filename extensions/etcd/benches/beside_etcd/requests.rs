@@ -10,7 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use quorate_load::{OpenLoop, Step, closed_loop};
 
 use crate::client::{Client, VALUE};
-use crate::cluster::{Cluster, FEW_KEYS};
+use crate::cluster::{ComparedCluster, FEW_KEYS};
 use crate::comparison::{Comparison, Figures, table_of_cases};
 use crate::program::Program;
 use crate::{CONTINENT, Failure, RACK, REGION, milliseconds};
@@ -74,7 +74,10 @@ fn numbered_key(number: usize) -> String {
 }
 
 /// Publishes the rows of all workloads, for the programs with their default settings.
-pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<(), Failure> {
+pub fn measure(
+    comparison: &mut Comparison<'_>,
+    clusters: &[ComparedCluster],
+) -> Result<(), Failure> {
     let mut table = table_of_cases("etcd-requests");
     let time = comparison.options.seconds / 2;
     for (round_trip, role, workload) in [
@@ -151,8 +154,8 @@ pub fn start_filled(
     programs: &[Program],
     members: usize,
     keys: usize,
-) -> Result<Vec<Cluster>, Failure> {
-    let mut clusters = Cluster::start_each(programs, members, REGION)?;
+) -> Result<Vec<ComparedCluster>, Failure> {
+    let mut clusters = ComparedCluster::start_each(programs, members, REGION)?;
     for cluster in &mut clusters {
         let begin = Instant::now();
         cluster.keys = keys;
@@ -178,7 +181,7 @@ pub fn start_filled(
 
 /// Runs an open loop of `rate` requests per second, spread evenly over the members on `hosts`.
 pub fn open_loop(
-    cluster: &Cluster,
+    cluster: &ComparedCluster,
     hosts: &[usize],
     request: Request,
     load: OpenLoop,
@@ -201,7 +204,7 @@ pub fn open_loop(
 
 /// Returns the p50 and the p99 at `PACED_RATE`. Fails if a request fails.
 pub fn paced(
-    cluster: &Cluster,
+    cluster: &ComparedCluster,
     hosts: &[usize],
     request: Request,
     time: Duration,
@@ -211,7 +214,7 @@ pub fn paced(
 
 /// Returns the p50 and the p99 at `rate`. Fails if a request fails.
 pub fn latencies(
-    cluster: &Cluster,
+    cluster: &ComparedCluster,
     hosts: &[usize],
     request: Request,
     load: OpenLoop,
@@ -244,7 +247,7 @@ pub struct Writes {
 
 /// Runs a closed loop of `writers` clients at the member on `host`.
 pub fn closed_writes(
-    cluster: &Cluster,
+    cluster: &ComparedCluster,
     host: usize,
     writers: usize,
     time: Duration,

@@ -62,7 +62,7 @@ impl Queryable for Keys {
     }
 }
 
-/// The flags of a member. `Cluster` passes etcd's flags to every program.
+/// The flags of a member. `ComparedCluster` passes etcd's flags to every program.
 #[derive(Parser)]
 struct Flags {
     #[arg(long)]

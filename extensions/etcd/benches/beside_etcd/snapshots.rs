@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use quorate_load::{OpenLoop, Table, rounds};
 
 use crate::client::{Client, VALUE};
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::comparison::{Comparison, Figures};
 use crate::requests::{Request, latencies};
 use crate::sustained::{half, saturate};
@@ -24,7 +24,7 @@ const WITH: &str = "p99 through a snapshot, ms";
 const WITHOUT: &str = "p99 without a snapshot, ms";
 
 /// Publishes a row for `cluster`, at half of its sustained rate.
-pub fn measure(comparison: &mut Comparison<'_>, cluster: &Cluster) -> Result<(), Failure> {
+pub fn measure(comparison: &mut Comparison<'_>, cluster: &ComparedCluster) -> Result<(), Failure> {
     let options = comparison.options;
     cluster.set_round_trip(REGION);
     cluster.compact()?;
@@ -55,7 +55,12 @@ pub fn measure(comparison: &mut Comparison<'_>, cluster: &Cluster) -> Result<(),
 
 /// Returns the p99 latency at `rate`, and the number of snapshots that all members were writing
 /// meanwhile.
-fn write(cluster: &Cluster, leader: usize, load: OpenLoop, rate: u32) -> Result<Figures, Failure> {
+fn write(
+    cluster: &ComparedCluster,
+    leader: usize,
+    load: OpenLoop,
+    rate: u32,
+) -> Result<Figures, Failure> {
     let hosts = 0..cluster.members.len();
     let before = hosts.map(|host| cluster.finished_snapshots(host));
     let before = before.collect::<Result<Vec<_>, _>>()?;
@@ -70,7 +75,7 @@ fn write(cluster: &Cluster, leader: usize, load: OpenLoop, rate: u32) -> Result<
 
 /// Fills the log until the member on `leader` writes a snapshot. Pauses during the snapshot of a
 /// follower, because under a real load that snapshot would end long before the next one begins.
-fn fill_log_until_snapshot(cluster: &Cluster, leader: usize) -> Result<(), Failure> {
+fn fill_log_until_snapshot(cluster: &ComparedCluster, leader: usize) -> Result<(), Failure> {
     let begin = Instant::now();
     let before = cluster.finished_snapshots(leader)?;
     while begin.elapsed() < FILL_TIMEOUT {

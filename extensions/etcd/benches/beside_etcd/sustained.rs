@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_load::{OpenLoop, Saturation, Table, rounds};
 
 use crate::client::VALUE;
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::comparison::Comparison;
 use crate::program::Kind;
 use crate::requests::{CLIENTS, LATENCIES, Request, closed_writes, key, latencies};
@@ -18,7 +18,10 @@ const RATIO: &str = "ratio to the faster etcd";
 
 /// Publishes the rates and the latencies at a round trip of `REGION`. The first cluster must run
 /// `quorate-etcd`.
-pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<(), Failure> {
+pub fn measure(
+    comparison: &mut Comparison<'_>,
+    clusters: &[ComparedCluster],
+) -> Result<(), Failure> {
     let options = comparison.options;
     clusters.iter().for_each(|it| it.set_round_trip(REGION));
     let writers = format!("{CLIENTS} writers");
@@ -72,7 +75,7 @@ pub fn measure(comparison: &mut Comparison<'_>, clusters: &[Cluster]) -> Result<
 /// Publishes the latencies of each cluster at its own rate, and at the lowest of those rates.
 fn measure_latencies(
     comparison: &mut Comparison<'_>,
-    rates: &[(&Cluster, u32)],
+    rates: &[(&ComparedCluster, u32)],
 ) -> Result<(), Failure> {
     let lowest = rates.iter().map(|(_, rate)| *rate).min().unwrap_or(0);
     let mut cases = Vec::new();
@@ -105,7 +108,7 @@ pub fn half(rate: f64) -> u32 {
 }
 
 /// Returns the writes per second that the member on `host` sustains at a round trip of `REGION`.
-pub fn saturate(cluster: &Cluster, host: usize, time: Duration) -> Result<f64, Failure> {
+pub fn saturate(cluster: &ComparedCluster, host: usize, time: Duration) -> Result<f64, Failure> {
     cluster.with_clients(&[host], CLIENTS, async |clients| {
         let mut index = 0;
         let write = || {

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tonic::Streaming;
 
 use crate::client::{Client, VALUE, put_all};
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::comparison::{Comparison, table_of_cases};
 use crate::{Failure, RACK, milliseconds, runtime};
 
@@ -28,7 +28,7 @@ pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
     } else {
         (1000, 1000)
     };
-    let clusters = Cluster::start_each(comparison.programs, 3, RACK)?;
+    let clusters = ComparedCluster::start_each(comparison.programs, 3, RACK)?;
     let events = (watchers * puts) as f64;
     let mut table = table_of_cases("watchers");
     for per_stream in [WATCHERS_PER_CONNECTION, 1] {

@@ -18,7 +18,7 @@ use tonic::Status;
 
 use crate::Failure;
 use crate::client::Client;
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::program::Kind;
 use crate::service::{CLUSTER, Keys, node_id};
 
@@ -41,7 +41,7 @@ impl Writer {
     /// Returns a client of the members on `hosts`, which waits for a member's response for at most
     /// `attempt_timeout`.
     pub async fn connect(
-        cluster: &Cluster,
+        cluster: &ComparedCluster,
         hosts: &[usize],
         attempt_timeout: Duration,
         refusals: &Refusals,
@@ -98,7 +98,7 @@ impl Writer {
 
 /// Runs `work` on `host`, with a new client of the member on that host, until `work` succeeds.
 pub fn retry_at<T: Send>(
-    cluster: &Cluster,
+    cluster: &ComparedCluster,
     host: usize,
     work: impl AsyncFn(Writer) -> Result<T, Failure> + Sync,
 ) -> Result<T, Failure> {
@@ -117,7 +117,7 @@ pub fn retry_at<T: Send>(
 }
 
 /// Waits until every member has accepted a write of the key 0, and returns the leader's host.
-pub fn wait_until_ready(cluster: &Cluster) -> Result<usize, Failure> {
+pub fn wait_until_ready(cluster: &ComparedCluster) -> Result<usize, Failure> {
     cluster.leader()?;
     for host in 0..cluster.members.len() {
         retry_at(cluster, host, async |writer| writer.write(0).await)?;

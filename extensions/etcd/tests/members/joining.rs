@@ -9,13 +9,13 @@ use quorate_etcd::wire::{
 use quorate_tests::authority::Authority;
 use quorate_tests::engines;
 
-use super::processes::Cluster;
+use super::processes::EtcdCluster;
 
 /// The phrases that the start script of Bitnami's image waits for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
 const CONNECTED: &str = "established TCP streaming connection with remote peer";
 
-async fn remove(cluster: &Cluster, at: u64, id: u64) -> MemberRemoveResponse {
+async fn remove(cluster: &EtcdCluster, at: u64, id: u64) -> MemberRemoveResponse {
     cluster
         .call(at, "Cluster/MemberRemove", MemberRemoveRequest { id })
         .await
@@ -30,7 +30,7 @@ async fn new_member_without_token_joins_after_failed_attempts() {
         let [certificate, key] = authority.issue(&["127.0.0.1"]);
         Some([trusted.pem(), certificate, key])
     };
-    let mut cluster = Cluster::new(&engines::requested());
+    let mut cluster = EtcdCluster::new(&engines::requested());
     (cluster.name, cluster.certificates) = ("a-token-of-its-own", issued(&trusted));
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     cluster.put(1, "key".to_owned()).await;
@@ -58,7 +58,7 @@ async fn new_member_without_token_joins_after_failed_attempts() {
 
 #[tokio::test]
 async fn directory_of_failed_join_with_wrong_identity_joins() {
-    let mut cluster = Cluster::start(&engines::requested()).await;
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     let added = cluster.add(1, 4).await;
     fs::create_dir(cluster.data(4)).unwrap();
     let wrong = r#"{"cluster": "wrong", "id": 7, "joins": true, "members": [[7, "127.0.0.1:1"]]}"#;
@@ -69,7 +69,7 @@ async fn directory_of_failed_join_with_wrong_identity_joins() {
 
 #[tokio::test]
 async fn removed_member_exits_and_successor_has_new_id() {
-    let mut cluster = Cluster::start(&engines::requested()).await;
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     let (_, old) = cluster.identity(3).await;
     assert_eq!(
         remove(&cluster, 3, old).await.members.len(),
@@ -96,7 +96,7 @@ async fn removed_member_exits_and_successor_has_new_id() {
 
 #[tokio::test]
 async fn cluster_id_with_same_flags_differs_and_survives_restart() {
-    let mut cluster = Cluster::start(&engines::requested()).await;
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     let (first, _) = cluster.identity(1).await;
     cluster.kill(2);
     cluster.start_member(2, "new").await;
@@ -112,7 +112,7 @@ async fn cluster_id_with_same_flags_differs_and_survives_restart() {
 #[tokio::test]
 async fn moved_member_with_stale_initial_flags_restarts_at_new_url() {
     const READY: &str = "is ready to serve client requests";
-    let mut cluster = Cluster::start(&engines::requested()).await;
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     let (_, id) = cluster.identity(3).await;
     cluster.kill(3);
     cluster.put(1, "key".to_owned()).await;

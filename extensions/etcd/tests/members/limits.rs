@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::monitoring::value;
-use super::processes::Cluster;
+use super::processes::EtcdCluster;
 
 const QUOTA_BYTES: i64 = 2 << 20;
 
-async fn status(cluster: &Cluster, id: u64) -> StatusResponse {
+async fn status(cluster: &EtcdCluster, id: u64) -> StatusResponse {
     cluster
         .call(id, "Maintenance/Status", StatusRequest {})
         .await
@@ -25,7 +25,7 @@ async fn status(cluster: &Cluster, id: u64) -> StatusResponse {
 }
 
 /// Overwrites a key until member `id` refuses the write.
-async fn fill(cluster: &Cluster, id: u64) -> Status {
+async fn fill(cluster: &EtcdCluster, id: u64) -> Status {
     let put = PutRequest {
         key: "key".into(),
         value: vec![0; 50_000].into(),
@@ -44,7 +44,7 @@ async fn fill(cluster: &Cluster, id: u64) -> Status {
 
 #[tokio::test]
 async fn lowest_quota_stops_writes_at_all_members_until_compaction() {
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = EtcdCluster::new("raft");
     (1..=2).for_each(|id| cluster.spawn(id, "new"));
     cluster.flags.push("--quota-backend-bytes=2Mi");
     cluster.spawn(3, "new");
@@ -118,7 +118,7 @@ async fn lowest_quota_stops_writes_at_all_members_until_compaction() {
 
 #[tokio::test]
 async fn lease_across_leader_change_does_not_end_early() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     let first = status(&cluster, 1).await;
     let sent_at = Instant::now();
     let grant = LeaseGrantRequest { ttl: 3, id: 0 };
@@ -148,11 +148,11 @@ async fn lease_across_leader_change_does_not_end_early() {
 #[tokio::test]
 async fn token_in_use_outlives_its_ttl_and_idle_token_expires() {
     const TTL: Duration = Duration::from_secs(4);
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = EtcdCluster::new("raft");
     cluster.flags = vec!["--auth-token-ttl=4", "--bcrypt-cost=4"];
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     cluster.enable_auth([1, 1, 1]).await;
-    let read = async |cluster: &Cluster, id| {
+    let read = async |cluster: &EtcdCluster, id| {
         let range = RangeRequest {
             key: "key".into(),
             serializable: true,

@@ -6,7 +6,7 @@ use quorate_tests::ports::free_ports;
 use quorate_tests::process::run_to_end;
 use serde_json::Value;
 
-use super::processes::{Cluster, PROGRAM};
+use super::processes::{EtcdCluster, PROGRAM};
 
 /// The member fails to start, so that it exits after it has logged.
 #[test]
@@ -56,7 +56,7 @@ fn json_log_by_flag_or_variable_has_warnings_and_errors() {
 /// The restart also shows that the owner of the log is recognized, however IDs are shown.
 #[tokio::test]
 async fn log_shows_member_id_in_hexadecimal() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     let (_, id) = cluster.identity(1).await;
     cluster.kill(1);
     cluster.spawn_until_logged(1, "new", &format!("node{{id={id:x} "));

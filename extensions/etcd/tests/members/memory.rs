@@ -26,15 +26,15 @@ use tokio::net::TcpStream;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::processes::{Cluster, PROGRAM};
+use super::processes::{EtcdCluster, PROGRAM};
 
 const MIB: usize = 1 << 20;
 const SUCCESS: &str = "";
 const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 
 /// Starts a cluster of one member with `memory_bytes`.
-async fn start(memory_bytes: usize) -> Cluster {
-    let mut cluster = Cluster::new("raft");
+async fn start(memory_bytes: usize) -> EtcdCluster {
+    let mut cluster = EtcdCluster::new("raft");
     let flags = "--data-dir {data} --listen-client-urls=http://{host}:{client} --listen-peer-urls=http://{host}:{peer} --bcrypt-cost=4";
     let command = cluster.command_for(1, PROGRAM, flags);
     cluster.launch(1, &mut with_data_limit(&command, memory_bytes));
@@ -47,12 +47,12 @@ async fn start(memory_bytes: usize) -> Cluster {
 struct Client(SendRequest<Body>);
 
 impl Client {
-    async fn connect(cluster: &Cluster) -> Self {
+    async fn connect(cluster: &EtcdCluster) -> Self {
         Self::with_window(cluster, 1 << 20).await
     }
 
     /// Connects a client that accepts `window_bytes` of each response before it reads.
-    async fn with_window(cluster: &Cluster, window_bytes: u32) -> Self {
+    async fn with_window(cluster: &EtcdCluster, window_bytes: u32) -> Self {
         let stream = TcpStream::connect(cluster.address(1, "client")).await;
         let stream = stream.unwrap_or_else(|error| panic!("{error}: {}", cluster.log(1)));
         let (sender, connection) = Builder::new(TokioExecutor::new())
@@ -66,7 +66,7 @@ impl Client {
     }
 
     /// Returns `calls` handles to 30 connections.
-    async fn many(cluster: &Cluster, calls: usize, window_bytes: u32) -> Vec<Self> {
+    async fn many(cluster: &EtcdCluster, calls: usize, window_bytes: u32) -> Vec<Self> {
         let clients = join_all((0..30).map(|_| Self::with_window(cluster, window_bytes))).await;
         clients.into_iter().cycle().take(calls).collect()
     }
@@ -121,13 +121,13 @@ fn create_watcher(key: String) -> Bytes {
 }
 
 /// Sends `count` puts of 1 MiB at once, and returns their errors.
-async fn burst(cluster: &Cluster, count: usize) -> Vec<String> {
+async fn burst(cluster: &EtcdCluster, count: usize) -> Vec<String> {
     let put = large_put();
     let clients = Client::many(cluster, count, 1 << 20).await;
     join_all(clients.into_iter().map(|it| it.call("KV/Put", put.clone()))).await
 }
 
-async fn wait_for_large_put(cluster: &Cluster) {
+async fn wait_for_large_put(cluster: &EtcdCluster) {
     let client = Client::connect(cluster).await;
     eventually("a large put", async || {
         client.clone().call("KV/Put", large_put()).await == SUCCESS

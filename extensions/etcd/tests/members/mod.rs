@@ -23,7 +23,7 @@ use quorate_etcd::wire::{
 use quorate_tests::wait::eventually;
 use tonic::Code;
 
-use processes::Cluster;
+use processes::EtcdCluster;
 use quorate_tests::authority::Authority;
 
 /// Returns a request to watch all keys from the next revision on.
@@ -43,7 +43,7 @@ fn everything() -> WatchRequest {
 /// `tests/nemesis` checks watches while members fail.
 #[tokio::test]
 async fn watch_at_terminated_member_ends_with_server_stopped() {
-    let cluster = Cluster::start("raft").await;
+    let cluster = EtcdCluster::start("raft").await;
     let mut watch = cluster.watch(1, everything()).await;
     assert!(watch.message().await.unwrap().unwrap().created);
     let revision = cluster.put(2, "key".to_owned()).await;
@@ -59,13 +59,13 @@ async fn watch_at_terminated_member_ends_with_server_stopped() {
 
 #[tokio::test]
 async fn member_with_wrong_secret_is_rejected() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     cluster.kill(3);
     cluster.secret = "a wrong secret that the other members do not share";
     assert_member_3_is_rejected(&mut cluster).await;
 }
 
-async fn assert_member_3_is_rejected(cluster: &mut Cluster) {
+async fn assert_member_3_is_rejected(cluster: &mut EtcdCluster) {
     cluster.spawn(3, "new");
     cluster.value(1, "none".to_owned()).await;
     for _ in 0..20 {
@@ -88,7 +88,7 @@ async fn peer_tls_with_wrong_authority_or_host_is_rejected() {
         let [certificate, key] = authority.issue(&[host]);
         Some([trusted.pem(), certificate, key])
     };
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = EtcdCluster::new("raft");
     cluster.certificates = issued(&trusted, "127.0.0.1");
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     cluster.put(3, "key".to_owned()).await;
@@ -107,7 +107,7 @@ async fn peer_tls_with_wrong_authority_or_host_is_rejected() {
 
 #[tokio::test]
 async fn metrics_without_majority_are_served() {
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = EtcdCluster::new("raft");
     cluster.spawn(1, "new");
     let shown = cluster.metrics(1).await;
     assert!(shown.contains("\netcd_server_has_leader 0\n"), "{shown}");
@@ -119,7 +119,7 @@ async fn ipv4_wildcard_serves_both_ip_versions_on_every_port() {
         println!("skipped: this machine has no IPv6");
         return;
     }
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = EtcdCluster::new("raft");
     let flags = "--listen-client-urls=http://0.0.0.0:{client} --listen-peer-urls=http://0.0.0.0:{peer} \
         --listen-metrics-urls=http://0.0.0.0:{metrics} --initial-cluster=n1=http://{host}:{peer} \
         --initial-advertise-peer-urls=http://{host}:{peer}";
@@ -135,7 +135,7 @@ async fn ipv4_wildcard_serves_both_ip_versions_on_every_port() {
 
 #[tokio::test]
 async fn added_member_catches_up_and_becomes_voter() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     cluster.put(1, "key".to_owned()).await;
     let peer_urls = vec![cluster.peer_url(4)];
     let add = MemberAddRequest {
@@ -170,7 +170,7 @@ async fn added_member_catches_up_and_becomes_voter() {
 
 #[tokio::test]
 async fn learner_serves_writes_and_reads() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     let add = MemberAddRequest {
         peer_urls: vec![cluster.peer_url(4)],
         is_learner: true,
@@ -184,7 +184,7 @@ async fn learner_serves_writes_and_reads() {
 
 #[tokio::test]
 async fn member_update_with_taken_or_invalid_url_is_refused() {
-    let cluster = Cluster::start("raft").await;
+    let cluster = EtcdCluster::start("raft").await;
     let (_, id) = cluster.identity(1).await;
     let update = async |peer_urls| {
         let request = MemberUpdateRequest { id, peer_urls };
@@ -208,7 +208,7 @@ async fn member_update_with_taken_or_invalid_url_is_refused() {
 
 #[tokio::test]
 async fn removal_that_leaves_no_quorum_fails_with_unhealthy_cluster() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     let (_, id) = cluster.identity(2).await;
     cluster.kill(3);
     eventually("the refusal", async || {
@@ -224,7 +224,7 @@ async fn removal_that_leaves_no_quorum_fails_with_unhealthy_cluster() {
 
 #[tokio::test]
 async fn token_is_valid_at_every_member_across_restarts() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     cluster.enable_auth([1, 2, 3]).await;
     for id in 1..=3 {
         let put = PutRequest {

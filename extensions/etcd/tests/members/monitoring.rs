@@ -7,7 +7,7 @@ use quorate_etcd::wire::{
 };
 use quorate_tests::wait::eventually;
 
-use super::processes::Cluster;
+use super::processes::EtcdCluster;
 
 /// The series that rise when a member serves large puts, with their types. A series is a name and
 /// the start of its labels.
@@ -55,7 +55,7 @@ pub(crate) fn value(page: &str, series: &str) -> Option<f64> {
 }
 
 /// Waits until `series` on member `id` is above its value on the page `before`.
-async fn assert_rises(cluster: &Cluster, id: u64, series: &str, before: &str) {
+async fn assert_rises(cluster: &EtcdCluster, id: u64, series: &str, before: &str) {
     let before = value(before, series).or(Some(0.0));
     eventually(series, async || {
         value(&cluster.metrics(id).await, series) > before
@@ -65,7 +65,7 @@ async fn assert_rises(cluster: &Cluster, id: u64, series: &str, before: &str) {
 
 #[tokio::test]
 async fn series_of_traffic_rise_with_requests() {
-    let cluster = Cluster::start("raft").await;
+    let cluster = EtcdCluster::start("raft").await;
     let before = cluster.metrics(1).await;
     assert!(
         value(&before, "etcd_server_quota_backend_bytes")
@@ -110,7 +110,7 @@ async fn series_of_traffic_rise_with_requests() {
 
 #[tokio::test]
 async fn series_and_probes_show_lost_leader_and_majority() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     let mut leader = 0;
     eventually("a leader", async || {
         leader = 1 + leader % 3;
@@ -186,7 +186,7 @@ async fn series_and_probes_show_lost_leader_and_majority() {
 
 #[tokio::test]
 async fn readyz_of_learner_or_with_corrupt_alarm_fails() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     let add = MemberAddRequest {
         peer_urls: vec![cluster.peer_url(4)],
         is_learner: true,
@@ -233,7 +233,7 @@ async fn readyz_of_learner_or_with_corrupt_alarm_fails() {
     assert_response(&cluster, 1, "/livez", 200, "ok\n").await;
 }
 
-async fn assert_response(cluster: &Cluster, id: u64, path: &str, status: u16, end: &str) {
+async fn assert_response(cluster: &EtcdCluster, id: u64, path: &str, status: u16, end: &str) {
     let response = cluster.get(id, path).await;
     assert!(
         response.starts_with(&format!("HTTP/1.1 {status}")) && response.ends_with(end),

@@ -1,4 +1,4 @@
-//! [`Cluster`]: the command lines of member processes, and the requests to them.
+//! [`EtcdCluster`]: the command lines of member processes, and the requests to them.
 
 use std::ops::{Deref, DerefMut};
 use std::os::unix::fs::PermissionsExt;
@@ -26,7 +26,7 @@ use tonic_prost::ProstCodec;
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-etcd");
 
 /// Members with the ports "client", "peer" and "metrics".
-pub(crate) struct Cluster {
+pub(crate) struct EtcdCluster {
     processes: ProcessCluster,
     engine: String,
     /// The token that is sent with each call.
@@ -43,7 +43,7 @@ pub(crate) struct Cluster {
     pub(crate) flags: Vec<&'static str>,
 }
 
-impl Deref for Cluster {
+impl Deref for EtcdCluster {
     type Target = ProcessCluster;
 
     fn deref(&self) -> &ProcessCluster {
@@ -51,13 +51,13 @@ impl Deref for Cluster {
     }
 }
 
-impl DerefMut for Cluster {
+impl DerefMut for EtcdCluster {
     fn deref_mut(&mut self) -> &mut ProcessCluster {
         &mut self.processes
     }
 }
 
-impl Cluster {
+impl EtcdCluster {
     pub(crate) async fn start(engine: &str) -> Self {
         let mut cluster = Self::new(engine);
         (1..=3).for_each(|id| cluster.spawn(id, "new"));

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use quorate_tests::engines;
 
-use super::processes::Cluster;
+use super::processes::EtcdCluster;
 
 /// Replaces a member's data directory by a copy.
-fn replace_by_copy(cluster: &Cluster, id: u64) {
+fn replace_by_copy(cluster: &EtcdCluster, id: u64) {
     let data = cluster.data(id);
     let copy = cluster.data(id).with_extension("copy");
     assert!(
@@ -25,8 +25,8 @@ fn replace_by_copy(cluster: &Cluster, id: u64) {
 }
 
 /// Loses members 2 and 3, and forces a new cluster on member 1.
-async fn force_new_cluster() -> Cluster {
-    let mut cluster = Cluster::start(&engines::requested()).await;
+async fn force_new_cluster() -> EtcdCluster {
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     let revision = cluster.put(1, "key".to_owned()).await;
     let (_, member_id) = cluster.identity(1).await;
     (1..=3).for_each(|id| cluster.kill(id));
@@ -79,7 +79,7 @@ async fn forced_cluster_refuses_old_member_grows_and_ignores_kept_flag() {
 
 #[tokio::test]
 async fn copied_directory_starts_only_with_flag() {
-    let mut cluster = Cluster::start(&engines::requested()).await;
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     cluster.put(1, "key".to_owned()).await;
     cluster.kill(3);
     replace_by_copy(&cluster, 3);
@@ -95,7 +95,7 @@ async fn copied_directory_starts_only_with_flag() {
 
 #[tokio::test]
 async fn damaged_member_of_changed_cluster_rejoins_only_with_flag() {
-    let mut cluster = Cluster::start(&engines::requested()).await;
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     cluster.put(1, "key".to_owned()).await;
     cluster.add(1, 4).await;
     cluster.start_member(4, "existing").await;
@@ -126,7 +126,7 @@ async fn damaged_member_of_changed_cluster_rejoins_only_with_flag() {
 #[tokio::test]
 async fn forced_cluster_with_wal_directory_keeps_data_there() {
     let disk = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(&engines::requested()).await;
+    let mut cluster = EtcdCluster::start(&engines::requested()).await;
     cluster.put(1, "key".to_owned()).await;
     (1..=3).for_each(|id| cluster.kill(id));
     assert!(

@@ -9,14 +9,14 @@ use quorate_etcd::wire::{
 use tempfile::TempDir;
 use tonic::Code;
 
-use super::processes::Cluster;
+use super::processes::EtcdCluster;
 
 const LEASE: i64 = 7;
 const OWNER_ONLY_MODES: [u32; 4] = [0o700, 0o600, 0o700, 0o600];
 
 /// Writes history after a compaction, a large value with a lease, and a user. Returns the oldest
 /// and the newest revision.
-async fn fill(cluster: &Cluster) -> (i64, i64) {
+async fn fill(cluster: &EtcdCluster) -> (i64, i64) {
     let mut compacted = 0;
     for key in ["a", "b", "a"] {
         compacted = cluster.put(1, key.to_owned()).await;
@@ -64,7 +64,7 @@ fn everything_at(revision: i64) -> RangeRequest {
 
 #[tokio::test]
 async fn restore_on_any_engine_keeps_history_leases_and_users() {
-    let mut old = Cluster::start("raft").await;
+    let mut old = EtcdCluster::start("raft").await;
     let (compacted, newest) = fill(&old).await;
     assert!(
         old.snapshot(2).await.is_err(),
@@ -78,7 +78,7 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
     assert_eq!(old.modes(1), OWNER_ONLY_MODES);
     let mut token_of_last_copy = old.token.clone();
     for engine in ["raft", "multi-paxos", "paxos"] {
-        let mut new = Cluster::new(engine);
+        let mut new = EtcdCluster::new(engine);
         if engine != "raft" {
             new.name = "restored";
         }
@@ -130,7 +130,7 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
 
 #[test]
 fn restore_invalid_file_fails_and_leaves_no_directory() {
-    let cluster = Cluster::new("raft");
+    let cluster = EtcdCluster::new("raft");
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("notes.txt");
     fs::write(&file, "not a snapshot").unwrap();
@@ -146,7 +146,7 @@ fn restore_invalid_file_fails_and_leaves_no_directory() {
 
 #[tokio::test]
 async fn snapshot_without_majority_restores_with_same_token_and_bump() {
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     let compacted = cluster.put(1, "a".to_owned()).await;
     let revision = cluster.put(1, "a".to_owned()).await;
     let (old_cluster, _) = cluster.identity(1).await;
@@ -215,13 +215,13 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
 
 #[tokio::test]
 async fn restore_from_any_source_prints_size_and_warns_beyond_quota() {
-    let mut old = Cluster::start("raft").await;
+    let mut old = EtcdCluster::start("raft").await;
     fill(&old).await;
     old.log_in().await;
     let file = old.write_file("backup.db", old.snapshot(1).await.unwrap());
     (1..=3).for_each(|id| old.kill(id));
     for source in [file, old.data(1)] {
-        let mut new = Cluster::new("raft");
+        let mut new = EtcdCluster::new("raft");
         for (id, quota, is_exceeded) in [
             (1, "--quota-backend-bytes=600000", true),
             (2, "--quota-backend-bytes=6000000", false),

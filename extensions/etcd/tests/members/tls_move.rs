@@ -5,10 +5,10 @@ use quorate_tests::authority::Authority;
 use quorate_tests::wait::eventually;
 
 use super::monitoring::value;
-use super::processes::Cluster;
+use super::processes::EtcdCluster;
 
 /// Restarts a member with the cluster's current settings, and writes through each member at once.
-async fn restart_under_writes(cluster: &mut Cluster, restarted: u64) {
+async fn restart_under_writes(cluster: &mut EtcdCluster, restarted: u64) {
     cluster.spawn(restarted, "new");
     for id in 1..=3 {
         let revision = cluster.put(id, format!("key{id}")).await;
@@ -17,7 +17,7 @@ async fn restart_under_writes(cluster: &mut Cluster, restarted: u64) {
     }
 }
 
-async fn wait_until_optional_is_reported(cluster: &Cluster, expected: bool) {
+async fn wait_until_optional_is_reported(cluster: &EtcdCluster, expected: bool) {
     for id in 1..=3 {
         eventually("the problem of optional TLS", async || {
             let page = cluster.metrics(id).await;
@@ -33,7 +33,7 @@ async fn wait_until_optional_is_reported(cluster: &Cluster, expected: bool) {
 async fn members_move_to_https_by_member_update_and_restart() {
     let authority = Authority::default();
     let [certificate, key] = authority.issue(&["127.0.0.1"]);
-    let mut cluster = Cluster::start("raft").await;
+    let mut cluster = EtcdCluster::start("raft").await;
     cluster.certificates = Some([authority.pem(), certificate, key]);
     cluster.keeps_http = true;
     for id in 1..=3 {
@@ -58,7 +58,7 @@ async fn members_move_to_https_by_member_update_and_restart() {
 
 #[tokio::test]
 async fn unusable_certificates_with_http_urls_are_ignored() {
-    let mut cluster = Cluster::new("raft");
+    let mut cluster = EtcdCluster::new("raft");
     cluster.certificates = Some([(); 3].map(|()| b"no certificate".to_vec()));
     cluster.keeps_http = true;
     (1..=3).for_each(|id| cluster.spawn(id, "new"));

@@ -11,7 +11,7 @@ use quorate_tests::process::output_of;
 use quorate_tests::programs::operator_tool;
 use quorate_tests::wait::eventually;
 
-use super::processes::{Cluster, PROGRAM};
+use super::processes::{EtcdCluster, PROGRAM};
 
 const LEASE: i64 = 7;
 /// The number under which the archiver's process is kept.
@@ -19,7 +19,7 @@ const ARCHIVER: u64 = 9;
 
 /// Writes keys, and deletes them as `etcdctl del --prefix app/` does. Returns the revision of the
 /// key `app/a`, and the revision of a later write.
-async fn make_mistake(cluster: &Cluster) -> (i64, i64) {
+async fn make_mistake(cluster: &EtcdCluster) -> (i64, i64) {
     let revision = cluster.put(1, "app/a".to_owned()).await;
     let grant = LeaseGrantRequest {
         ttl: 600,
@@ -58,8 +58,13 @@ async fn find_mistake(source: &Path) -> &'static str {
 
 /// Restores three members with these flags, and checks that only the delete and later writes are
 /// gone.
-async fn restore(old: &Cluster, source: &Path, flags: Vec<&'static str>, revision: i64) -> Cluster {
-    let mut new = Cluster::new("raft");
+async fn restore(
+    old: &EtcdCluster,
+    source: &Path,
+    flags: Vec<&'static str>,
+    revision: i64,
+) -> EtcdCluster {
+    let mut new = EtcdCluster::new("raft");
     for id in 1..=3 {
         new.flags.clone_from(&flags);
         new.restore(id, source).unwrap();
@@ -92,7 +97,7 @@ async fn restore(old: &Cluster, source: &Path, flags: Vec<&'static str>, revisio
 
 #[tokio::test]
 async fn delete_of_prefix_is_undone_from_archive() {
-    let mut old = Cluster::new("raft");
+    let mut old = EtcdCluster::new("raft");
     (2..=3).for_each(|id| old.spawn(id, "new"));
     let address = old.address(1, "operator");
     old.flags = vec![&*format!("--listen-operator-address={address}").leak()];
@@ -118,7 +123,7 @@ async fn delete_of_prefix_is_undone_from_archive() {
     let arguments = "--secret-file operator.secret --endpoint {host}:{operator} backup backup";
     output_of(&mut old.command_for(1, operator_tool(), arguments)).unwrap();
     old.kill_all();
-    Cluster::new("raft")
+    EtcdCluster::new("raft")
         .restore(1, &old.path("backup"))
         .unwrap();
 
@@ -129,7 +134,7 @@ async fn delete_of_prefix_is_undone_from_archive() {
 
 #[tokio::test]
 async fn delete_of_prefix_is_undone_from_stopped_member() {
-    let mut old = Cluster::start("paxos").await;
+    let mut old = EtcdCluster::start("paxos").await;
     old.enable_auth([1; 3]).await;
     old.log_in().await;
     let (revision, _) = make_mistake(&old).await;

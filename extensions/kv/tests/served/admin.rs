@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate_tests::process::Process;
 use quorate_tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, MEMBERS};
+use crate::processes::{KvCluster, MEMBERS};
 use crate::selected;
 
 /// The maximum election timeout. Long, so that a busy machine causes no election, and so that an
@@ -15,7 +15,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 #[test]
 fn replacing_the_leader_does_not_stall_writes() {
     let timeout = ELECTION_TIMEOUT.as_millis().to_string();
-    let mut cluster = Cluster::start_with(&["--election-timeout-ms", &timeout]);
+    let mut cluster = KvCluster::start_with(&["--election-timeout-ms", &timeout]);
     let leader = cluster.leader();
     cluster.start_joining(4, &MEMBERS);
     cluster.add_voter(1, 4);
@@ -46,7 +46,7 @@ fn replacing_the_leader_does_not_stall_writes() {
 
 #[test]
 fn wiped_member_is_refused_until_added_again() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     let leader = cluster.leader();
     let wiped = leader % 3 + 1;
     let remaining_member = (leader + 1) % 3 + 1;
@@ -79,7 +79,7 @@ fn wiped_member_is_refused_until_added_again() {
 
 #[test]
 fn moved_member_is_reached_after_admin_address() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     let remaining_member = cluster.leader();
     let moved_member = remaining_member % 3 + 1;
     cluster.terminate(moved_member);
@@ -110,7 +110,7 @@ fn moved_member_is_reached_after_admin_address() {
 
 #[test]
 fn remove_voter_needed_for_quorum_requires_force() {
-    let mut cluster = Cluster::start_with(&["--election-timeout-ms", "1000"]);
+    let mut cluster = KvCluster::start_with(&["--election-timeout-ms", "1000"]);
     let leader = cluster.leader();
     let killed = leader % 3 + 1;
     let needed = (leader + 1) % 3 + 1;
@@ -142,7 +142,7 @@ fn remove_voter_needed_for_quorum_requires_force() {
 
 #[test]
 fn admin_snapshot_snapshots_only_contacted_member() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     // A snapshot file is named after its last index.
     let newest = |id: u64| {
         let files = std::fs::read_dir(cluster.data(id).join("snapshots")).unwrap();
@@ -174,7 +174,7 @@ fn admin_snapshot_snapshots_only_contacted_member() {
 
 #[test]
 fn admin_invalid_request_error_names_remedy() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let refused = |words: &[&str]| cluster.admin(1, words).unwrap_err();
     assert!(refused(&["add", "4", "nowhere"]).contains("it has no port; write nowhere:PORT"));
     let unreachable = crate::processes::kv()

@@ -10,14 +10,14 @@ use quorate_tests::programs;
 use quorate_tests::wait::eventually_blocking;
 
 use crate::files::Files;
-use crate::processes::{Cluster, MEMBERS, kv};
+use crate::processes::{KvCluster, MEMBERS, kv};
 
 #[test]
 fn restore_after_cluster_loss_bootstraps_new_cluster() {
     let directory = Files::new();
     let secret = directory.write("secret", "secret of the operators");
     let backup = directory.path("backup");
-    let mut cluster = Cluster::start_with(&[
+    let mut cluster = KvCluster::start_with(&[
         "--client-listen",
         "{host}:{client}",
         "--client-admin-secret-file",

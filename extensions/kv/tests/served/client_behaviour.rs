@@ -13,14 +13,14 @@ use redis::RedisResult;
 use crate::differential::{RawConnection, encode};
 #[cfg(target_os = "linux")]
 use crate::processes::command;
-use crate::processes::{Cluster, TIMEOUT};
+use crate::processes::{KvCluster, TIMEOUT};
 
 /// Most libraries send a whole pipeline before they read. This pipeline exceeds the socket buffers
 /// of both sides.
 #[test]
 fn long_pipeline_sent_before_reading_completes() {
     const COMMANDS: usize = 20_000;
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let text = "x".repeat(1000);
     let mut stream = TcpStream::connect(cluster.address(1, "redis")).expect("all members serve");
     stream
@@ -42,7 +42,7 @@ fn long_pipeline_sent_before_reading_completes() {
 /// Any web page can make a browser post to a local port, with Redis commands in the body.
 #[test]
 fn http_request_executes_no_command() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     // Either POST or `Host:` must suffice, because some proxies omit `Host:`.
     for head in [
         "POST / HTTP/1.0\r\n\r\n",
@@ -70,7 +70,7 @@ fn http_request_executes_no_command() {
 
 #[test]
 fn unsupported_command_error_names_missing_feature() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let output = |words: &[&str]| {
         let reply: RedisResult<String> = cluster.query(1, words);
         reply.expect_err("the command is unsupported").to_string()
@@ -113,7 +113,7 @@ fn unsupported_command_error_names_missing_feature() {
 /// field.
 #[test]
 fn info_has_fields_that_tools_expect() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let done: RedisResult<String> = cluster.query(1, &["MSET", "a", "1", "b", "2"]);
     done.expect("a healthy cluster");
     let done: RedisResult<i64> = cluster.query(1, &["EXPIRE", "a", "1000"]);
@@ -145,7 +145,7 @@ fn info_has_fields_that_tools_expect() {
 
 /// Returns the resident memory of a member, in bytes.
 #[cfg(target_os = "linux")]
-fn resident(cluster: &Cluster, id: u64) -> u64 {
+fn resident(cluster: &KvCluster, id: u64) -> u64 {
     cluster
         .process(id)
         .status_field("VmRSS:")
@@ -158,7 +158,7 @@ fn resident(cluster: &Cluster, id: u64) -> u64 {
 #[test]
 #[ignore = "takes long"]
 fn memory_after_flushall_is_released() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut connection = cluster.connect(1).unwrap();
     let value = "v".repeat(1000);
     for batch in 0..200 {
@@ -187,7 +187,7 @@ fn memory_after_flushall_is_released() {
 #[ignore = "waits for a minute"]
 fn memory_of_expired_keys_in_idle_cluster_is_released() {
     const KEYS: usize = 100;
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut connection = cluster.connect(1).unwrap();
     let value = "v".repeat(1_000_000);
     for key in 0..KEYS {

@@ -7,11 +7,11 @@ use std::thread::scope;
 use quorate_tests::wait::eventually_blocking;
 use redis::RedisResult;
 
-use crate::processes::{Cluster, MEMBERS, command};
+use crate::processes::{KvCluster, MEMBERS, command};
 
 #[test]
 fn pipelined_commands_take_effect_in_order() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     scope(|threads| {
         for id in MEMBERS {
             let mut connection = cluster.connect(id).expect("all members serve");
@@ -40,7 +40,7 @@ fn pipelined_commands_take_effect_in_order() {
 
 #[test]
 fn expired_key_never_reappears_on_any_member() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut connections = MEMBERS.map(|id| cluster.connect(id).expect("all members serve"));
     for _ in 0..5 {
         let set = command(&["SET", "k", "v", "PX", "150"]).query(&mut connections[0]);
@@ -67,7 +67,7 @@ fn client_over_limit_gets_error() {
         "--request-bytes-max",
         "1000",
     ];
-    let cluster = Cluster::start_with(
+    let cluster = KvCluster::start_with(
         &[
             &limits[..],
             &["--connections-max", "5", "--pipeline-depth-max", "3"],
@@ -132,7 +132,7 @@ fn client_over_limit_gets_error() {
 /// SET.
 #[test]
 fn set_with_value_at_request_limit_gets_error_without_disconnect() {
-    let cluster = Cluster::start_with(&["--request-bytes-max", "100000"]);
+    let cluster = KvCluster::start_with(&["--request-bytes-max", "100000"]);
     let mut connection = cluster.connect(1).expect("all members serve");
     let mut query =
         |words: &[&str]| -> RedisResult<String> { command(words).query(&mut connection) };

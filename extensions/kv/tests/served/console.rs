@@ -9,7 +9,7 @@ use std::thread;
 use quorate_tests::process::Process;
 use quorate_tests::wait::eventually_blocking;
 
-use crate::processes::Cluster;
+use crate::processes::KvCluster;
 
 #[test]
 fn member_with_full_or_closed_output_keeps_serving() {
@@ -22,7 +22,7 @@ fn member_with_full_or_closed_output_keeps_serving() {
         )
     };
     let closed_pipe = || Stdio::from(pipe().expect("the system has pipes").1);
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(3);
     for [output, errors] in [[full(), full()], [closed_pipe(), closed_pipe()]] {
         // The member writes to both streams: its startup line, and a warning about this limit.
@@ -42,7 +42,7 @@ fn member_with_full_or_closed_output_keeps_serving() {
 /// Starts member 1 alone with `command`, and calls `meanwhile` once it serves clients. Returns the
 /// first line of its standard error that contains `words`.
 pub(crate) fn wait_for_log_line(
-    cluster: &Cluster,
+    cluster: &KvCluster,
     command: &mut Command,
     words: &str,
     meanwhile: impl FnOnce(),
@@ -54,7 +54,7 @@ pub(crate) fn wait_for_log_line(
 
 #[test]
 fn lowered_limit_is_logged_at_startup() {
-    let cluster = Cluster::unstarted(&["--value-bytes-max", "60MB", "--connections-max", "500"]);
+    let cluster = KvCluster::unstarted(&["--value-bytes-max", "60MB", "--connections-max", "500"]);
     let line = wait_for_log_line(
         &cluster,
         &mut cluster.command(1),
@@ -81,7 +81,7 @@ fn lowered_limit_is_logged_at_startup() {
 
 #[test]
 fn library_warnings_are_printed() {
-    let cluster = Cluster::unstarted(&[]);
+    let cluster = KvCluster::unstarted(&[]);
     let connect_to_peer_port = || {
         // Not a valid handshake.
         let mut stream =
@@ -107,7 +107,7 @@ fn library_warnings_are_printed() {
 
 #[test]
 fn invalid_log_filter_is_reported() {
-    let cluster = Cluster::unstarted(&[]);
+    let cluster = KvCluster::unstarted(&[]);
     for filter in ["quorate=loud", "a=b=c"] {
         let reported = format!("RUST_LOG is {filter:?}");
         let line = wait_for_log_line(
@@ -139,7 +139,7 @@ fn stalled_client_within_budget_is_logged() {
 
 /// Sends `requests` requests whose replies have 1 MiB, and reads nothing.
 fn assert_stall_is_logged(options: &[&str], requests: usize) {
-    let cluster = Cluster::unstarted(options);
+    let cluster = KvCluster::unstarted(options);
     let mut client = None;
     let flood = || {
         let stream = TcpStream::connect(cluster.address(1, "redis"))
@@ -177,7 +177,7 @@ fn assert_stall_is_logged(options: &[&str], requests: usize) {
 #[cfg(target_os = "linux")]
 #[test]
 fn idle_client_gets_keepalive_probes() {
-    let mut cluster = Cluster::unstarted(&[]);
+    let mut cluster = KvCluster::unstarted(&[]);
     cluster.start_member(1);
     let client =
         TcpStream::connect(cluster.address(1, "redis")).expect("the member accepts connections");

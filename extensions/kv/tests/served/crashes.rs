@@ -5,11 +5,11 @@ use std::thread::scope;
 
 use quorate_tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, MEMBERS, command};
+use crate::processes::{KvCluster, MEMBERS, command};
 
 #[test]
 fn leader_killed_and_restarted_converges() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     for id in MEMBERS {
         cluster.set(id, &format!("before-{id}"), "v");
     }
@@ -34,7 +34,7 @@ fn leader_killed_and_restarted_converges() {
 
 #[test]
 fn leader_killed_only_in_flight_request_has_unknown_outcome() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     let leader = cluster.leader();
     let follower = leader % 3 + 1;
     let stop = AtomicBool::new(false);
@@ -81,7 +81,7 @@ fn leader_killed_only_in_flight_request_has_unknown_outcome() {
 
 #[test]
 fn leader_terminated_exits_cleanly_and_cluster_continues() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     let leader = cluster.leader();
     cluster.terminate(leader);
     cluster.leader();

@@ -6,11 +6,11 @@ use std::process::Command;
 use quorate_tests::process::{output_of, run_to_end};
 
 use crate::files::Files;
-use crate::processes::Cluster;
+use crate::processes::KvCluster;
 
 /// Starts `command` as member 3, and asserts that it cannot write while the other members can.
 /// Returns its standard error.
-pub(crate) fn assert_peer_rejected(cluster: &Cluster, command: &mut Command) -> String {
+pub(crate) fn assert_peer_rejected(cluster: &KvCluster, command: &mut Command) -> String {
     let process = cluster.start_substitute(3, command);
     let acknowledged: Result<String, _> = cluster.query(3, &["SET", "k", "v"]);
     let refusal = acknowledged.expect_err("the peers reject the member");
@@ -20,7 +20,7 @@ pub(crate) fn assert_peer_rejected(cluster: &Cluster, command: &mut Command) -> 
 }
 
 /// Returns the command of member `id`, with `options` instead of the cluster's credentials.
-fn with_credentials(cluster: &Cluster, id: u64, options: &[&str]) -> Command {
+fn with_credentials(cluster: &KvCluster, id: u64, options: &[&str]) -> Command {
     let full = cluster.command(id);
     let mut with_credentials = Command::new(full.get_program());
     let mut arguments = full.get_args();
@@ -42,7 +42,7 @@ fn peer_with_wrong_or_no_secret_is_rejected() {
     directory.write("secret", "0123456789abcdef0123456789abcdef\n");
     directory.write("other", "fedcba9876543210fedcba9876543210\n");
     directory.write("short", "sesame");
-    let mut cluster = Cluster::start_with(&["--secret-file", &directory.path("secret")]);
+    let mut cluster = KvCluster::start_with(&["--secret-file", &directory.path("secret")]);
     cluster.kill(3);
     let output = assert_peer_rejected(
         &cluster,
@@ -121,7 +121,7 @@ fn assert_usage_error(command: &mut Command, missing: &[&str]) {
 
 #[test]
 fn tls_options_incomplete_give_usage_error() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     for (given, missing) in [
         (
             &["--tls-cert", "a"][..],
@@ -152,7 +152,7 @@ fn tls_options_incomplete_give_usage_error() {
 fn peer_with_secret_among_peers_without_is_rejected() {
     let directory = Files::new();
     let secret = directory.write("secret", "0123456789abcdef0123456789abcdef\n");
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(3);
     let output = assert_peer_rejected(
         &cluster,
@@ -168,7 +168,7 @@ fn peer_with_secret_among_peers_without_is_rejected() {
 #[cfg(not(feature = "tls"))]
 #[test]
 fn tls_options_without_feature_prevent_start() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(3);
     let options = ["--tls-cert", "a", "--tls-key", "b", "--tls-ca", "c"];
     let words = [

@@ -12,7 +12,7 @@ use quorate_tests::process_cluster::ProcessCluster;
 use quorate_tests::wait::eventually_blocking;
 use redis_protocol::resp2::decode::decode;
 
-use crate::processes::{Cluster, MEMBERS, TIMEOUT};
+use crate::processes::{KvCluster, MEMBERS, TIMEOUT};
 
 /// A `redis-server` process, which is killed on drop.
 pub(crate) struct RedisServer {
@@ -123,7 +123,7 @@ fn listed_commands_reply_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else {
         return;
     };
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.port(id, "redis")));
     let mut section_start = Instant::now();
@@ -180,7 +180,7 @@ fn random_pipelines_reply_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else {
         return;
     };
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.port(id, "redis")));
     let mut random = Random::new(7);
@@ -272,7 +272,7 @@ fn protocol_errors_close_connection_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else {
         return;
     };
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let table: [&[u8]; 10] = [
         b"*x\r\n",
         b"*2147483648\r\n",
@@ -298,7 +298,7 @@ fn authentication_replies_as_in_redis() {
     let Some(redis_server) = RedisServer::start_with(&OPTIONS) else {
         return;
     };
-    let mut cluster = Cluster::unstarted(&OPTIONS);
+    let mut cluster = KvCluster::unstarted(&OPTIONS);
     cluster.start_member(1); // the commands of this test need no quorum
     let ports = [cluster.port(1, "redis"), redis_server.port];
     let [mut ours, mut redis] = ports.map(RawConnection::connect);
@@ -376,7 +376,7 @@ fn resp3_replies_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else {
         return;
     };
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut ours = RawConnection::connect(cluster.port(3, "redis"));
     for line in [

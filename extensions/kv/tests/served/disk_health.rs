@@ -11,18 +11,18 @@ use quorate_tests::small_disk::SmallDisk;
 use quorate_tests::wait::eventually_blocking;
 
 use crate::health::OBSERVED;
-use crate::processes::{Cluster, MEMBERS};
+use crate::processes::{KvCluster, MEMBERS};
 
 const KEYS: usize = 20;
 /// The first segment that has entries.
 const FIRST_SEGMENT: &str = "0000000000000002.wal";
 
 /// Returns unstarted members that have a status page and a client port.
-fn unstarted(options: &[&str]) -> Cluster {
+fn unstarted(options: &[&str]) -> KvCluster {
     // Building the program may take minutes, during which the backoff of a failed snapshot would
     // outgrow the timeouts.
     operator_tool();
-    let cluster = Cluster::unstarted(
+    let cluster = KvCluster::unstarted(
         &[
             &OBSERVED[..],
             &["--client-admin-secret-file", "operator"],
@@ -34,7 +34,7 @@ fn unstarted(options: &[&str]) -> Cluster {
     cluster
 }
 
-impl Cluster {
+impl KvCluster {
     /// Writes a backup of the state of member `id`, which needs no majority.
     fn back_up(&self, id: u64) -> Result<String, String> {
         drop(fs::remove_file(self.path("backup")));
@@ -238,7 +238,7 @@ fn damage_found_by_backup_is_repaired_without_scrub() {
 
 #[test]
 fn damaged_snapshot_of_only_member_prevents_start() {
-    let cluster = Cluster::unstarted(&[]);
+    let cluster = KvCluster::unstarted(&[]);
     let mut command = cluster.command_as("node", 1, &[1]);
     let process = cluster.start_substitute(1, &mut command);
     eventually_blocking("a write", || {

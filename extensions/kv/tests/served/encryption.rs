@@ -4,17 +4,17 @@ use std::fs;
 use std::process::Command;
 
 use crate::files::Files;
-use crate::processes::{Cluster, assert_refused, kv};
+use crate::processes::{KvCluster, assert_refused, kv};
 use quorate_tests::ports::free_ports;
 use quorate_tests::process::{is_installed, output_of, run_with_input};
 use quorate_tests::wait::eventually_blocking;
 
 /// Returns an unstarted cluster with the additional `options`, whose members present the
 /// certificate for 127.0.0.1 to clients.
-fn encrypting(directory: &Files, options: &[&str]) -> Cluster {
+fn encrypting(directory: &Files, options: &[&str]) -> KvCluster {
     let certificate = directory.path("host.pem");
     let key = directory.path("host-key.pem");
-    Cluster::unstarted(
+    KvCluster::unstarted(
         &[
             options,
             &["--client-tls-cert", &certificate, "--client-tls-key", &key],

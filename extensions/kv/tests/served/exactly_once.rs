@@ -6,18 +6,18 @@ use std::time::Duration;
 use quorate_tests::process::{output_of, run_with_input};
 use quorate_tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, assert_refused};
+use crate::processes::{KvCluster, assert_refused};
 
 pub(crate) const SESSIONS: [&str; 2] = ["--client-listen", "{host}:{client}"];
 
 /// Runs `kv client` with a single command. Returns its output or its error.
-pub(crate) fn client(cluster: &Cluster, words: &[&str]) -> Result<String, String> {
+pub(crate) fn client(cluster: &KvCluster, words: &[&str]) -> Result<String, String> {
     output_of(cluster.session_client().args(words))
 }
 
 #[test]
 fn client_single_command_prints_reply_or_error() {
-    let cluster = Cluster::start_with(&SESSIONS);
+    let cluster = KvCluster::start_with(&SESSIONS);
     let query = |words: &[&str]| client(&cluster, words);
     assert_eq!(
         query(&["SET", "greeting", "hello there"]),
@@ -53,7 +53,7 @@ fn client_single_command_prints_reply_or_error() {
 
 #[test]
 fn client_stdin_executes_lines_and_transaction_in_order() {
-    let cluster = Cluster::start_with(&SESSIONS);
+    let cluster = KvCluster::start_with(&SESSIONS);
     let script = "SET k \"a b\"\n\nAPPEND k !\nGET k\nMULTI\nINCR n\nGET k\nEXEC\nWATCH k\nGET n\n";
     let exit = run_with_input(&mut cluster.session_client(), script);
     let output = String::from_utf8_lossy(&exit.stdout).into_owned();
@@ -79,7 +79,7 @@ fn client_stdin_executes_lines_and_transaction_in_order() {
 /// The cluster is idle, so the key has expired by the wall clock, but not by log time.
 #[test]
 fn keys_with_undecided_expiry_omits_expired_key() {
-    let cluster = Cluster::start_with(&SESSIONS);
+    let cluster = KvCluster::start_with(&SESSIONS);
     for words in [
         &["SET", "stays", "v"][..],
         &["SET", "expires", "v", "PX", "1"],

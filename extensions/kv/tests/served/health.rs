@@ -7,7 +7,7 @@ use quorate_tests::http;
 use quorate_tests::process::{RERUN, run_to_end};
 use quorate_tests::programs::operator_tool;
 
-use crate::processes::Cluster;
+use crate::processes::KvCluster;
 
 /// The options that open the ports which the functions of this module need.
 pub(crate) const OBSERVED: [&str; 4] = [
@@ -17,7 +17,7 @@ pub(crate) const OBSERVED: [&str; 4] = [
     "{host}:{client}",
 ];
 
-impl Cluster {
+impl KvCluster {
     /// Returns the response of the status page, with the password of `--requirepass` if that is
     /// set.
     pub(crate) fn page(&self, id: u64, path: &str) -> io::Result<String> {

@@ -8,13 +8,13 @@ use quorate_tests::wait::eventually_blocking;
 use serde_json::Value;
 
 use crate::files::Files;
-use crate::processes::{Cluster, MEMBERS};
+use crate::processes::{KvCluster, MEMBERS};
 use crate::selected;
 
 /// Runs three members until each has logged its role. Writes their logs to files, and returns the
 /// paths.
 fn logs_of(files: &Files, configure: impl Fn(u64, &mut Command) -> &mut Command) -> [String; 3] {
-    let mut cluster = Cluster::unstarted(&[]);
+    let mut cluster = KvCluster::unstarted(&[]);
     for id in MEMBERS {
         let mut command = cluster.command(id);
         cluster.launch(id, configure(id, command.env_remove("RUST_LOG")));
@@ -99,7 +99,8 @@ fn json_log_by_flag_or_variable_has_time_level_and_span() {
 
 #[test]
 fn failed_start_with_json_log_is_a_json_line() {
-    let cluster = Cluster::unstarted(&["--log-format", "json", "--secret-file", "/nowhere/secret"]);
+    let cluster =
+        KvCluster::unstarted(&["--log-format", "json", "--secret-file", "/nowhere/secret"]);
     let line: Value =
         serde_json::from_str(&output_of(&mut cluster.command(1)).unwrap_err()).unwrap();
     assert!(

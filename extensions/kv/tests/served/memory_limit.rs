@@ -7,19 +7,19 @@ use std::thread::scope;
 use quorate_tests::process::{Process, with_data_limit};
 use quorate_tests::wait::eventually_blocking;
 
-use crate::processes::{Cluster, TIMEOUT, command};
+use crate::processes::{KvCluster, TIMEOUT, command};
 
 const MIB: usize = 1 << 20;
 
 /// A cluster of one member with 256 MiB.
 struct Member {
     process: Process,
-    cluster: Cluster,
+    cluster: KvCluster,
 }
 
 impl Member {
     fn start() -> Self {
-        let cluster = Cluster::unstarted(&[]);
+        let cluster = KvCluster::unstarted(&[]);
         let mut command = with_data_limit(&cluster.command_as("node", 1, &[1]), 256 * MIB);
         let process = cluster.start_substitute(1, &mut command);
         cluster.set(1, "small", "value");

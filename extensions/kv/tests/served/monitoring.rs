@@ -16,7 +16,7 @@ use quorate_tests::wait::eventually_blocking;
 use serde_json::{Value, json};
 
 use crate::files::Files;
-use crate::processes::{Cluster, MEMBERS, TIMEOUT};
+use crate::processes::{KvCluster, MEMBERS, TIMEOUT};
 use crate::selected;
 
 const PASSWORD: &str = "sesame";
@@ -30,9 +30,10 @@ fn shipped(name: &str) -> PathBuf {
 
 /// Starts members with a status page, a password and, if the build has TLS, certificates. Writes
 /// and reads through member 1.
-fn start_cluster() -> (Cluster, Files) {
+fn start_cluster() -> (KvCluster, Files) {
     let files = Files::new();
-    let mut cluster = Cluster::unstarted(&["--http", "{host}:{page}", "--requirepass", "clients"]);
+    let mut cluster =
+        KvCluster::unstarted(&["--http", "{host}:{page}", "--requirepass", "clients"]);
     cluster.add_options(&["--http-password-file", &files.write("page", PASSWORD)]);
     #[cfg(feature = "tls")]
     let files = files.with_new_certificates();
@@ -56,7 +57,7 @@ fn is_unavailable(text: &str) -> bool {
         || !selected::capabilities().leader && text.contains("quorate_peer_matched_index")
 }
 
-fn scrape(cluster: &Cluster, id: u64) -> String {
+fn scrape(cluster: &KvCluster, id: u64) -> String {
     let response =
         http::get_with_token(&cluster.address(id, "page"), "/metrics", PASSWORD).unwrap();
     http::status_and_body(&response).1.to_owned()
@@ -248,7 +249,7 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn start(cluster: &Cluster, files: &Files) -> Self {
+    fn start(cluster: &KvCluster, files: &Files) -> Self {
         let targets = MEMBERS.map(|id| cluster.address(id, "page"));
         // A scrape cannot outlast its interval, and takes up to 2 seconds while a member does not
         // respond.

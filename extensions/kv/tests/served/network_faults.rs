@@ -9,7 +9,7 @@ use quorate_tests::process_cluster::ProcessCluster;
 use quorate_tests::programs::operator_tool;
 
 use crate::health::OBSERVED;
-use crate::processes::{Cluster, MEMBERS};
+use crate::processes::{KvCluster, MEMBERS};
 
 const TEST: &str = "cut_link_isolation_and_crash_have_different_diagnoses";
 
@@ -29,7 +29,7 @@ fn cut_link_isolation_and_crash_have_different_diagnoses() {
 
 fn check_diagnoses(network: &Network) {
     let hosts = MEMBERS.map(|id| (id, network.address(id as usize).into()));
-    let mut cluster = Cluster::unstarted_on(ProcessCluster::in_namespaces(hosts), &OBSERVED);
+    let mut cluster = KvCluster::unstarted_on(ProcessCluster::in_namespaces(hosts), &OBSERVED);
     cluster.write_file("operator", "the secret of members and operators");
     cluster.add_options(&[
         "--secret-file",

@@ -11,7 +11,7 @@ use redis::RedisResult;
 use crate::console::wait_for_log_line;
 use crate::differential::encode;
 use crate::files::Files;
-use crate::processes::{Cluster, assert_refused, command, connect};
+use crate::processes::{KvCluster, assert_refused, command, connect};
 use quorate_tests::ports::free_ports;
 
 #[test]
@@ -20,7 +20,7 @@ fn passwords_and_secrets_grant_only_their_permissions() {
     let password = directory.write("password", "open sesame\n");
     let [service, operator] = ["service", "operator"]
         .map(|name| directory.write(name, format!("secret of the {name}\n")));
-    let cluster = Cluster::start_with(&[
+    let cluster = KvCluster::start_with(&[
         "--requirepass",
         "sesame",
         "--adminpass-file",
@@ -108,7 +108,7 @@ fn passwords_and_secrets_grant_only_their_permissions() {
 
 #[test]
 fn open_port_causes_warning_or_prevents_start() {
-    let cluster = Cluster::unstarted(&[]);
+    let cluster = KvCluster::unstarted(&[]);
     let output = |options: &[&str]| {
         let address = format!("0.0.0.0:{}", cluster.port(1, "redis"));
         cluster
@@ -150,7 +150,7 @@ fn open_port_causes_warning_or_prevents_start() {
 
 #[test]
 fn failed_authentication_is_counted_and_logged() {
-    let cluster = Cluster::unstarted(&["--requirepass", "sesame"]);
+    let cluster = KvCluster::unstarted(&["--requirepass", "sesame"]);
     let address = cluster.address(1, "redis");
     let guess = || {
         for _ in 0..2 {
@@ -187,7 +187,7 @@ fn failed_authentication_is_counted_and_logged() {
 
 #[test]
 fn idle_unauthenticated_connections_are_evicted_for_clients() {
-    let mut cluster = Cluster::unstarted(&["--requirepass", "sesame", "--connections-max", "5"]);
+    let mut cluster = KvCluster::unstarted(&["--requirepass", "sesame", "--connections-max", "5"]);
     cluster.start_member(1); // PING needs no quorum
     let address = cluster.address(1, "redis");
     let open_idle_connections =

@@ -1,4 +1,4 @@
-//! [`Cluster`]: the command lines and the clients of `kv node` processes.
+//! [`KvCluster`]: the command lines and the clients of `kv node` processes.
 
 use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
@@ -37,12 +37,12 @@ pub(crate) const MEMBERS: [u64; 3] = [1, 2, 3];
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Members with the ports "redis" and "peer". Options may add the ports "client" and "page".
-pub(crate) struct Cluster {
+pub(crate) struct KvCluster {
     processes: ProcessCluster,
     options: Vec<String>,
 }
 
-impl Deref for Cluster {
+impl Deref for KvCluster {
     type Target = ProcessCluster;
 
     fn deref(&self) -> &ProcessCluster {
@@ -50,13 +50,13 @@ impl Deref for Cluster {
     }
 }
 
-impl DerefMut for Cluster {
+impl DerefMut for KvCluster {
     fn deref_mut(&mut self) -> &mut ProcessCluster {
         &mut self.processes
     }
 }
 
-impl Cluster {
+impl KvCluster {
     /// Starts three members and waits for a leader.
     pub(crate) fn start() -> Self {
         Self::start_with(&[])

@@ -3,7 +3,7 @@
 use quorate_tests::wait::eventually_blocking;
 use redis::{Connection, RedisResult};
 
-use crate::processes::{Cluster, MEMBERS, command};
+use crate::processes::{KvCluster, MEMBERS, command};
 use crate::selected;
 use quorate_tests::engines::Needs;
 
@@ -13,7 +13,7 @@ fn send<A: redis::FromRedisValue>(connection: &mut Connection, line: &str) -> Re
 
 #[test]
 fn readlevel_accepts_valid_levels_and_rejects_others() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut connection = cluster.connect(2).expect("all members serve");
     for level in ["LINEARIZABLE", "lease", "OWNWRITES", "STALE 5000"] {
         for line in [
@@ -47,7 +47,7 @@ fn lease_read_with_paused_followers_succeeds() {
         return;
     }
     let cluster =
-        Cluster::start_with(&["--lease-drift-ppm", "1000", "--election-timeout-ms", "8000"]);
+        KvCluster::start_with(&["--lease-drift-ppm", "1000", "--election-timeout-ms", "8000"]);
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader).expect("all members serve");
     for line in ["SET k v", "CLIENT READLEVEL LEASE"] {
@@ -65,7 +65,7 @@ fn lease_read_with_paused_followers_succeeds() {
 /// With one of three members left, only the levels that need no quorum succeed.
 #[test]
 fn member_without_quorum_serves_only_local_read_levels() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     let mut connection = cluster.connect(1).expect("all members serve");
     let mut assert_reply = |line: &str, reply: &str| {
         assert_eq!(send(&mut connection, line), Ok(reply.to_owned()), "{line}");

@@ -10,7 +10,7 @@ use quorate_tests::programs;
 use quorate_tests::wait::eventually_blocking;
 
 use crate::processes::kv;
-use crate::processes::{Cluster, MEMBERS};
+use crate::processes::{KvCluster, MEMBERS};
 
 /// Runs `kv unsafely-recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
@@ -23,7 +23,7 @@ fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
 
 #[test]
 fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.set(1, "k", "v");
     cluster.assert_converged();
     let contents = cluster.contents(1);
@@ -95,7 +95,7 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
 /// programs yield the same result.
 #[test]
 fn recovery_by_quorate_equals_recovery_by_kv() {
-    let mut cluster = Cluster::start_with(&["--client-listen", "{host}:{client}"]);
+    let mut cluster = KvCluster::start_with(&["--client-listen", "{host}:{client}"]);
     for key in ["in the snapshot", "in the log"] {
         output_of(cluster.session_client().args(["INCR", key])).unwrap();
         if key == "in the snapshot" {
@@ -165,7 +165,7 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
 #[cfg(feature = "__raft")]
 #[test]
 fn deferred_replay_of_8f89056_applies_snapshot_and_entries() {
-    let mut cluster = Cluster::unstarted(&[]);
+    let mut cluster = KvCluster::unstarted(&[]);
     let archive =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/served/data/8f89056/recovered.tar.gz");
     output_of(

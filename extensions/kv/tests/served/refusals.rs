@@ -4,7 +4,7 @@ use std::thread::scope;
 
 use crate::credentials::assert_peer_rejected;
 use crate::exactly_once::{SESSIONS, client};
-use crate::processes::Cluster;
+use crate::processes::KvCluster;
 use quorate_tests::ports::free_ports;
 use quorate_tests::process::output_of;
 use quorate_tests::wait::eventually_blocking;
@@ -18,7 +18,7 @@ fn refused(command: &mut std::process::Command) -> String {
 
 #[test]
 fn directory_in_use_prevents_start() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let [client, peers] = free_ports();
     let mut second = cluster.command(1);
     second.args([
@@ -38,7 +38,7 @@ fn directory_in_use_prevents_start() {
 
 #[test]
 fn log_of_other_node_prevents_start() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(1);
     cluster.kill(2);
     let mut wrong = cluster.command(2);
@@ -52,7 +52,7 @@ fn log_of_other_node_prevents_start() {
 
 #[test]
 fn log_of_other_cluster_prevents_start() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(1);
     let output = refused(cluster.command(1).args(["--cluster", "other"]));
     assert!(
@@ -63,7 +63,7 @@ fn log_of_other_cluster_prevents_start() {
 
 #[test]
 fn bootstrap_incomplete_errors_name_missing_member() {
-    let mut cluster = Cluster::unstarted(&SESSIONS);
+    let mut cluster = KvCluster::unstarted(&SESSIONS);
     [1, 2].into_iter().for_each(|id| cluster.start_member(id));
     let missing = format!("node 3 at 127.0.0.1:{}", cluster.port(3, "peer"));
     let names_member =
@@ -107,7 +107,7 @@ fn bootstrap_incomplete_errors_name_missing_member() {
 
 #[test]
 fn member_of_other_cluster_is_rejected_and_logged() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(3);
     let elsewhere = cluster.data(9);
     let mut foreign_member = cluster.command(3);
@@ -121,7 +121,7 @@ fn member_of_other_cluster_is_rejected_and_logged() {
 
 #[test]
 fn peers_differing_from_log_warn_and_log_wins() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.set(3, "k", "v");
     cluster.kill(3);
     let [unused_port] = free_ports();
@@ -144,7 +144,7 @@ fn peers_differing_from_log_warn_and_log_wins() {
 
 #[test]
 fn listen_address_in_use_prevents_start() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(1);
     let taken = cluster.address(2, "redis");
     let output = refused(cluster.command(1).args(["--listen", &taken]));

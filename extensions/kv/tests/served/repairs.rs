@@ -10,7 +10,7 @@ use quorate_tests::process::output_of;
 use quorate_tests::programs;
 use quorate_tests::wait::eventually_blocking;
 
-use crate::processes::Cluster;
+use crate::processes::KvCluster;
 
 const VALUE: &str = "a value that is found in a file";
 
@@ -25,8 +25,8 @@ fn log(words: &[&str], data: &Path) -> Result<String, String> {
 
 /// Returns a cluster whose member 1 is stopped, and has a log that is damaged after the key
 /// `before`.
-fn cluster_with_damaged_member() -> Cluster {
-    let mut cluster = Cluster::start();
+fn cluster_with_damaged_member() -> KvCluster {
+    let mut cluster = KvCluster::start();
     cluster.set(1, "before", "intact");
     cluster.set(1, "k", VALUE);
     let running = log(&["quarantine"], &cluster.data(1)).unwrap_err();
@@ -51,7 +51,7 @@ fn cluster_with_damaged_member() -> Cluster {
 
 #[test]
 fn accept_moved_lets_member_start_on_copy() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.set(1, "k", "v");
     cluster.terminate(1);
     let data = cluster.data(1);
@@ -162,7 +162,7 @@ fn truncate_after_confirmation_saves_data_before_damage() {
 /// The member recovers without any action of an operator.
 #[test]
 fn member_with_damaged_log_rejoins_automatically() {
-    let mut cluster = Cluster::start_with(&["--rejoin-if-damaged"]);
+    let mut cluster = KvCluster::start_with(&["--rejoin-if-damaged"]);
     let leader = cluster.leader();
     let damaged = leader % 3 + 1;
     let other = (leader + 1) % 3 + 1;
@@ -171,7 +171,7 @@ fn member_with_damaged_log_rejoins_automatically() {
         .unwrap();
     // Returns the store ID with which the member votes. `None` during a membership change, when a
     // quorum may still exclude the member.
-    let disk = |cluster: &Cluster| {
+    let disk = |cluster: &KvCluster| {
         let members = cluster.admin(leader, &["members"]).ok()?;
         let change = ["coming", "leaving", "learner"]
             .iter()

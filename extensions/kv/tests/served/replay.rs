@@ -4,11 +4,11 @@ use std::fs;
 
 use quorate_tests::process::output_of;
 
-use crate::processes::{Cluster, KV, MEMBERS};
+use crate::processes::{KV, KvCluster, MEMBERS};
 
 #[test]
 fn stopped_member_is_listed_and_rehearsed() {
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.set(1, "first", "a\nb");
     cluster.set(1, "second", "c");
     MEMBERS.into_iter().for_each(|id| cluster.terminate(id));

@@ -14,7 +14,7 @@ use redis::Connection;
 
 use crate::files::Files;
 use crate::health::OBSERVED;
-use crate::processes::{Cluster, MEMBERS, command, connect};
+use crate::processes::{KvCluster, MEMBERS, command, connect};
 
 /// The options for secrets and passwords, each with the name of its file.
 const CREDENTIALS: [(&str, &str); 7] = [
@@ -34,7 +34,7 @@ fn secret(name: &str, age: &str) -> String {
 
 /// Machines that find each other with `--seeds`. Each has all credentials, in files of its own.
 struct Machines {
-    cluster: Cluster,
+    cluster: KvCluster,
     files: [Files; 4],
     expected: u64,
 }
@@ -45,7 +45,7 @@ impl Machines {
     fn new(expected: u64) -> Self {
         let files = [(); 4].map(|()| Files::new());
         let machines = Self {
-            cluster: Cluster::unstarted(&OBSERVED),
+            cluster: KvCluster::unstarted(&OBSERVED),
             files,
             expected,
         };
@@ -201,12 +201,12 @@ fn rotation_of_all_secrets_refuses_no_member() {
 #[test]
 fn member_that_missed_rotation_is_refused_until_it_reloads() {
     let mut cluster =
-        Cluster::unstarted(&[&OBSERVED[..], &["--secret-file", "secret-{id}"]].concat());
+        KvCluster::unstarted(&[&OBSERVED[..], &["--secret-file", "secret-{id}"]].concat());
     for id in MEMBERS {
         cluster.write_file(&format!("secret-{id}"), secret("members", "old"));
     }
     cluster = cluster.started();
-    let rotate = |cluster: &Cluster, id| {
+    let rotate = |cluster: &KvCluster, id| {
         cluster.write_file(&format!("secret-{id}"), secret("members", "new"));
         cluster.process(id).signal("-HUP");
         cluster

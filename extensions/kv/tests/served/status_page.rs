@@ -9,12 +9,12 @@ use quorate_tests::wait::eventually_blocking;
 use tempfile::NamedTempFile;
 
 use crate::console::wait_for_log_line;
-use crate::processes::{Cluster, MEMBERS};
+use crate::processes::{KvCluster, MEMBERS};
 use crate::selected;
 
 #[test]
 fn status_page_with_killed_members_reports_them() {
-    let mut cluster = Cluster::start_with(&["--http", "{host}:{page}"]);
+    let mut cluster = KvCluster::start_with(&["--http", "{host}:{page}"]);
     for id in MEMBERS {
         for (path, part) in [
             ("/", "<!doctype html>"),
@@ -89,7 +89,7 @@ fn status_page_with_client_password_requires_it() {
         "--http",
         "{host}:{page}",
     ];
-    let cluster = Cluster::unstarted(&options);
+    let cluster = KvCluster::unstarted(&options);
     let visit = || {
         assert!(
             http::get(&cluster.address(1, "page"), "/health")
@@ -117,7 +117,7 @@ fn status_page_with_client_password_requires_it() {
 
 #[test]
 fn open_status_page_causes_warning_or_prevents_start() {
-    let cluster = Cluster::unstarted(&[]);
+    let cluster = KvCluster::unstarted(&[]);
     let [port, clients] = free_ports();
     let open = ["--http", &format!("0.0.0.0:{port}")];
     let line = wait_for_log_line(

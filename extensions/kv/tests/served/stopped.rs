@@ -1,7 +1,7 @@
 //! A member is paused with SIGSTOP. Its kernel accepts data until the socket buffers are full, and
 //! the member never responds. The queues of the other members must stay bounded.
 
-use crate::processes::{Cluster, MEMBERS, command};
+use crate::processes::{KvCluster, MEMBERS, command};
 
 /// Size of each value. All writes go to the same key, so a member's memory consists of queues and
 /// caches.
@@ -14,7 +14,7 @@ const WRITES: usize = 600;
 /// retains.
 const GROWTH_KIB_MAX: u64 = 128 << 10;
 
-fn write(cluster: &Cluster, at: u64, count: usize) {
+fn write(cluster: &KvCluster, at: u64, count: usize) {
     let mut connection = cluster.connect(at).expect("the member accepts connections");
     let value = "v".repeat(VALUE_BYTES);
     for _ in 0..count {
@@ -26,7 +26,7 @@ fn write(cluster: &Cluster, at: u64, count: usize) {
 
 #[test]
 fn paused_member_keeps_peer_memory_bounded() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     if cluster.process(1).status_field("VmRSS:").is_none() {
         println!("skipped: this system does not report the memory of a process");
         return;

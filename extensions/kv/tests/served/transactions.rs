@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis::Connection;
 
 use crate::differential::{RawConnection, RedisServer, encode, words};
-use crate::processes::{Cluster, MEMBERS, command};
+use crate::processes::{KvCluster, MEMBERS, command};
 use crate::selected;
 
 /// Each line has the number of a connection (1 or 2) and its command. A line with 0 is a sleep in
@@ -144,7 +144,7 @@ fn transactions_and_scan_reply_as_in_redis() {
     let Some(redis_server) = RedisServer::start() else {
         return;
     };
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut redis = [(); 2].map(|()| RawConnection::connect(redis_server.port));
     let mut ours = [1, 2].map(|id| RawConnection::connect(cluster.port(id, "redis")));
     for (number, line) in SCRIPT
@@ -229,7 +229,7 @@ fn transfer_rounds(connection: &mut Connection, id: u64) {
 
 #[test]
 fn concurrent_transactions_are_atomic_and_isolated() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     assert_eq!(
         cluster.query(1, &["MSET", "x", "1000", "y", "1000"]),
         Ok("OK".to_owned())
@@ -252,7 +252,7 @@ fn concurrent_transactions_are_atomic_and_isolated() {
 
 #[test]
 fn scan_across_members_returns_every_key_once() {
-    let cluster = Cluster::start();
+    let cluster = KvCluster::start();
     let mut fill = redis::pipe();
     let names: BTreeSet<String> = (0..500).map(|number| format!("key-{number}")).collect();
     for name in &names {

@@ -2,11 +2,11 @@
 
 use quorate_tests::process::output_of;
 
-use crate::processes::{Cluster, kv};
+use crate::processes::{KvCluster, kv};
 
 #[test]
 fn values_with_units_and_windows_line_endings_are_accepted() {
-    let cluster = Cluster::start_with(&[
+    let cluster = KvCluster::start_with(&[
         "--election-timeout-ms=1.5s",
         "--value-bytes-max=1Ki",
         "--answers-bytes-max=1.5GB",
@@ -50,7 +50,7 @@ fn values_with_units_and_windows_line_endings_are_accepted() {
 
 #[test]
 fn data_of_a_cluster_name_with_whitespace_still_opens() {
-    let cluster = Cluster::unstarted(&[]);
+    let cluster = KvCluster::unstarted(&[]);
     let member = |name: &str| {
         let mut command = cluster.command_without_members("node", 1);
         command.args([

@@ -45,13 +45,13 @@ struct Member {
 }
 
 /// Hosts 1 to 3, with ranges that are cut at "i". Further hosts join.
-struct Cluster {
+struct ListeningHosts {
     setup: ClusterSetup<Raft, SharedMemoryLog>,
     access: ClientAccess,
     members: BTreeMap<u64, Member>,
 }
 
-impl Cluster {
+impl ListeningHosts {
     async fn start(access: ClientAccess) -> Self {
         let setup = ClusterSetup::new("table", 1..=3).for_hosts();
         let mut cluster = Self {
@@ -142,7 +142,7 @@ fn assert_refused<T: std::fmt::Debug>(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn internal_command_is_refused_only_from_remote_clients() {
-    let cluster = Cluster::start(ClientAccess::default()).await;
+    let cluster = ListeningHosts::start(ClientAccess::default()).await;
     let client = cluster.connect(ClientCredentials::default()).await.unwrap();
     let append = |value| Append(vec!["a".into()], value);
     assert_refused(client.propose(append(INTERNAL)).await, "is internal");
@@ -159,7 +159,7 @@ async fn internal_command_is_refused_only_from_remote_clients() {
 /// value itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_counters_across_splits_moves_and_kills_count_once() {
-    let mut cluster = Cluster::start(ClientAccess::default()).await;
+    let mut cluster = ListeningHosts::start(ClientAccess::default()).await;
     let client = cluster.connect(ClientCredentials::default()).await.unwrap();
     let is_over = AtomicBool::new(false);
     let written = AtomicUsize::new(0);
@@ -249,7 +249,7 @@ async fn remote_client_with_tls_has_permission_of_its_credential() {
     let access = ClientAccess::default()
         .tls(tls.unwrap())
         .secret(Permission::Read, secret(1));
-    let cluster = Cluster::start(access.secret(Permission::Administer, secret(2))).await;
+    let cluster = ListeningHosts::start(access.secret(Permission::Administer, secret(2))).await;
     let tls = ClientTls::from_pem(&authority.pem()).unwrap();
     let [certificate, key] = writers.issue(&["writer"]);
     let with_secret = |byte| ClientCredentials::from(tls.clone()).secret(secret(byte));
@@ -306,7 +306,8 @@ async fn remote_client_with_tls_has_permission_of_its_credential() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn managed_groups_report_status_and_refuse_bypass() {
-    let cluster = Cluster::start(ClientAccess::default().anonymous(Permission::Administer)).await;
+    let cluster =
+        ListeningHosts::start(ClientAccess::default().anonymous(Permission::Administer)).await;
     let admin = AdminClient::remote("table", [cluster.address(1)], None);
     let groups = admin.groups().await.remove(0).1.unwrap();
     assert!(
@@ -360,7 +361,7 @@ async fn managed_groups_report_status_and_refuse_bypass() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_client_with_unreachable_hosts_uses_any_host() {
-    let mut cluster = Cluster::start(ClientAccess::default()).await;
+    let mut cluster = ListeningHosts::start(ClientAccess::default()).await;
     // Hosts 2 and 3 advertise a port that accepts connections and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     for Member {
@@ -418,8 +419,8 @@ impl ExtensionRequest for LaterRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn host_refuses_unknown_requests_and_other_clusters() {
-    let cluster = Cluster::start(ClientAccess::default()).await;
-    let other = Cluster::start(ClientAccess::default()).await;
+    let cluster = ListeningHosts::start(ClientAccess::default()).await;
+    let other = ListeningHosts::start(ClientAccess::default()).await;
     let later = ExtensionClient::new("table", [cluster.address(1)], ClientCredentials::default());
     for _ in 0..2 {
         assert_refused(
@@ -428,7 +429,7 @@ async fn host_refuses_unknown_requests_and_other_clusters() {
         );
     }
 
-    let cluster_id = |cluster: &Cluster| {
+    let cluster_id = |cluster: &ListeningHosts| {
         cluster.members[&1]
             .partitions
             .context()
@@ -502,7 +503,7 @@ impl Extension for GarbledService {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn admin_import_without_response_has_unknown_outcome() {
-    let cluster = Cluster::start(ClientAccess::default()).await;
+    let cluster = ListeningHosts::start(ClientAccess::default()).await;
     cluster.members[&1].listener.add_extension(GarbledService);
     let admin =
         PartitionsAdmin::remote("table", [cluster.address(1)], ClientCredentials::default());
@@ -562,7 +563,7 @@ fn remote_requests_have_stable_bytes() {
     assert_eq!(response.into_bytes().unwrap(), &b"\x09\x01\x02\x01\0"[..]);
 }
 
-impl Cluster {
+impl ListeningHosts {
     /// Stops hosts 2 and 3, and recovers the map and the partitions from host 1.
     async fn recover_from_host_1(&mut self) {
         let operator = self.members[&1].partitions.clone();
@@ -581,7 +582,7 @@ impl Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovered_map_keeps_client_addresses_and_running_clients() {
-    let mut cluster = Cluster::start(ClientAccess::default()).await;
+    let mut cluster = ListeningHosts::start(ClientAccess::default()).await;
     let client = cluster.connect(ClientCredentials::default()).await.unwrap();
     assert_eq!(client.propose(Append(vec!["a".into()], 1)).await, Ok(0));
     let old_id = cluster.members[&1]

@@ -16,7 +16,7 @@ use super::table::{Append, Lookup, Table};
 use crate::{Error, Partitions, PartitionsConfig};
 
 /// Hosts 1 to 3 with two partitions, and addresses for hosts 4 and 5.
-struct Cluster {
+struct TcpHosts {
     setup: ClusterSetup<Raft, SharedFileLog>,
     addresses: BTreeMap<u64, String>,
     running: BTreeMap<u64, (Host<Raft>, Partitions<Table>)>,
@@ -28,7 +28,7 @@ async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
     eventually("the call succeeds", call).await
 }
 
-impl Cluster {
+impl TcpHosts {
     fn new() -> Self {
         let network = TcpNetwork::new(1..=5);
         let addresses = (1..=5)
@@ -143,7 +143,7 @@ impl Cluster {
 
 #[tokio::test]
 async fn empty_disk_at_old_address_returns_with_old_or_new_id() {
-    let mut cluster = Cluster::filled().await;
+    let mut cluster = TcpHosts::filled().await;
     let recorded_address = async || {
         cluster
             .on(2)
@@ -176,7 +176,7 @@ async fn empty_disk_at_old_address_returns_with_old_or_new_id() {
 #[tokio::test]
 #[ignore = "takes long"]
 async fn absent_host_finds_peers_that_replaced_its_peers() {
-    let mut cluster = Cluster::filled().await;
+    let mut cluster = TcpHosts::filled().await;
     cluster.stop(3).await;
     for (old, new) in [(1, 4), (2, 5)] {
         cluster.start(new, &[old]).await;
@@ -214,7 +214,7 @@ async fn absent_host_finds_peers_that_replaced_its_peers() {
 #[tokio::test]
 #[ignore = "takes long"]
 async fn last_host_recovers_and_removed_hosts_never_serve_again() {
-    let mut cluster = Cluster::filled().await;
+    let mut cluster = TcpHosts::filled().await;
     for id in 1..=3 {
         cluster.stop(id).await;
     }
@@ -252,9 +252,9 @@ async fn last_host_recovers_and_removed_hosts_never_serve_again() {
 /// Replaces members 1 and 2 of `group` by 4 and 5 while member 3 is down, on hosts without
 /// partitions. Group 0 works like a single node.
 async fn absent_member_finds_new_members(group: u32) {
-    let cluster = Cluster::new();
+    let cluster = TcpHosts::new();
     let mut members = BTreeMap::new();
-    let start = async |cluster: &Cluster, id: u64, peers: &[u64]| {
+    let start = async |cluster: &TcpHosts, id: u64, peers: &[u64]| {
         let host = cluster.start_host(id, peers).await;
         let builder = host.group(group, 1..=3, Table::default());
         (

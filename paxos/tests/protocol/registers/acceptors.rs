@@ -3,12 +3,12 @@
 use quorate_consensus_api::{Index, NodeId, StoreId};
 use quorate_paxos::register::{Body, Message, State};
 
-use super::cluster::{Cluster, Packet};
+use super::cluster::{Packet, RegisterCluster};
 use crate::logs::ballot;
 
 #[test]
 fn promise_is_written_once_and_survives_a_crash() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.flush();
     cluster.inject(2, "a", ballot(2, 2), Body::Prepare);
     assert!(cluster.packets.is_empty(), "the promise is not durable yet");
@@ -25,7 +25,7 @@ fn promise_is_written_once_and_survives_a_crash() {
 #[test]
 fn held_vote_after_higher_promise_is_dropped() {
     for request in [Body::Prepare, Body::Accept(State::default())] {
-        let mut cluster = Cluster::new(3, 1);
+        let mut cluster = RegisterCluster::new(3, 1);
         cluster.flush();
         cluster.inject(2, "a", ballot(1, 2), request);
         cluster.inject(3, "a", ballot(2, 3), Body::Prepare);
@@ -41,7 +41,7 @@ fn held_vote_after_higher_promise_is_dropped() {
 
 #[test]
 fn state_is_reported_to_a_reader_only_once_durable() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let is_seen = |body: &Body| matches!(body, Body::Seen(Some(_)));
     cluster.flush();
     for key in ["a", "b"] {
@@ -56,7 +56,7 @@ fn state_is_reported_to_a_reader_only_once_durable() {
 
 #[test]
 fn message_from_non_member_or_own_node_is_ignored() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     for from in [1, 9] {
         let message = Message {
             key: "a".into(),
@@ -77,7 +77,7 @@ fn message_from_non_member_or_own_node_is_ignored() {
 #[test]
 fn journal_is_compacted_only_once_most_of_it_is_obsolete() {
     const KEYS: u64 = 4200;
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     for (round, compacted) in [(1, 0), (2, 0), (3, 3 * KEYS)] {
         let member = &mut cluster.members[0];
         for key in 0..KEYS {

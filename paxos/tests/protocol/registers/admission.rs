@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_consensus_api::{NodeId, StoreId};
 use quorate_paxos::register::{Accepted, Body, Cell, Change, State, Timeouts};
 
-use super::cluster::Cluster;
+use super::cluster::RegisterCluster;
 use super::member::Member;
 use crate::logs::ballot;
 
@@ -16,7 +16,7 @@ const FIRST: StoreId = StoreId(1);
 const SECOND: StoreId = StoreId(101);
 
 /// Returns the reason why node 1 cannot vote, which is empty if the node can vote.
-fn reason(cluster: &Cluster) -> String {
+fn reason(cluster: &RegisterCluster) -> String {
     cluster.members[0]
         .core
         .non_voting_reason()
@@ -24,14 +24,14 @@ fn reason(cluster: &Cluster) -> String {
 }
 
 #[track_caller]
-fn assert_reason(cluster: &Cluster, part: &str) {
+fn assert_reason(cluster: &RegisterCluster, part: &str) {
     let reason = reason(cluster);
     assert!(reason.contains(part), "{reason:?}");
 }
 
 /// Returns three members, of which node 1 has begun rejoin 1. Its requests are lost.
-fn rejoining() -> Cluster {
-    let mut cluster = Cluster::new(3, 1);
+fn rejoining() -> RegisterCluster {
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.wipe(0);
     cluster.inject(
         2,
@@ -68,7 +68,7 @@ fn disk_without_id_votes_at_once() {
 
 #[test]
 fn silent_members_are_asked_once_per_interval() {
-    let mut cluster = Cluster::not_bootstrapped(3, 1);
+    let mut cluster = RegisterCluster::not_bootstrapped(3, 1);
     let half = Timeouts::default().retry_after / 2;
     for requests in [2, 0, 2, 0] {
         let member = &mut cluster.members[0];
@@ -80,7 +80,7 @@ fn silent_members_are_asked_once_per_interval() {
 
 #[test]
 fn silent_members_cause_one_warning_after_the_timeout() {
-    let mut cluster = Cluster::not_bootstrapped(3, 1);
+    let mut cluster = RegisterCluster::not_bootstrapped(3, 1);
     for warnings in [0, 1, 0] {
         cluster.pass(0, Timeouts::default().deadline / 2);
         assert_eq!(cluster.members[0].core.take_warnings().len(), warnings);
@@ -89,7 +89,7 @@ fn silent_members_cause_one_warning_after_the_timeout() {
 
 #[test]
 fn rejected_disk_causes_one_warning() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.members[1].store = StoreId(22);
     for warnings in [1, 0] {
         cluster.inject(2, "a", ballot(1, 2), Body::Prepare);
@@ -99,7 +99,7 @@ fn rejected_disk_causes_one_warning() {
 
 #[test]
 fn response_to_other_disk_of_the_node_is_ignored() {
-    let mut cluster = Cluster::not_bootstrapped(3, 1);
+    let mut cluster = RegisterCluster::not_bootstrapped(3, 1);
     let asked = StoreId(77);
     for response in [
         Body::New { asked },
@@ -118,7 +118,7 @@ fn response_to_other_disk_of_the_node_is_ignored() {
 
 #[test]
 fn bootstrap_discards_response_only_if_its_disk_was_replaced() {
-    let mut cluster = Cluster::not_bootstrapped(3, 1);
+    let mut cluster = RegisterCluster::not_bootstrapped(3, 1);
     cluster.inject(2, "", ballot(0, 2), Body::New { asked: FIRST });
     cluster.inject(2, "", ballot(0, 2), Body::Introduce);
     assert_reason(&cluster, "node 3 has not answered");
@@ -129,7 +129,7 @@ fn bootstrap_discards_response_only_if_its_disk_was_replaced() {
 
 #[test]
 fn bootstrap_after_crash_keeps_the_recorded_disks() {
-    let mut cluster = Cluster::not_bootstrapped(3, 1);
+    let mut cluster = RegisterCluster::not_bootstrapped(3, 1);
     for from in [2, 3] {
         cluster.inject(from, "", ballot(0, from), Body::New { asked: FIRST });
     }
@@ -186,7 +186,7 @@ fn rejoin_restarts_only_for_newer_rejoin_or_rival_disk() {
 #[test]
 fn member_is_not_replaced_by_outdated_report_or_own_disk() {
     let mut cluster = rejoining();
-    cluster.run_until(Cluster::can_all_vote);
+    cluster.run_until(RegisterCluster::can_all_vote);
     for (number, known) in [(0, FIRST), (1, SECOND)] {
         cluster.inject(
             2,
@@ -250,7 +250,7 @@ fn rejoin_persists_the_newest_state_in_either_order() {
 #[test]
 fn large_registers_are_transferred_in_parts_without_pauses() {
     let keys = ["a", "b", "c"];
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     for (id, key) in (1..).zip(keys) {
         cluster.execute(1, key, id, Change::Put(Bytes::from(vec![7; 150_000])));
     }

@@ -1,4 +1,4 @@
-//! [`Cluster`]: register members on a simulated network, with a history of requests for the
+//! [`RegisterCluster`]: register members on a simulated network, with a history of requests for the
 //! linearizability check. Parameters of type `usize` index the members from 0, and parameters of
 //! type `u64` are node ids, which count from 1.
 
@@ -38,7 +38,7 @@ pub(crate) struct Packet {
     pub(crate) store: StoreId,
 }
 
-pub(crate) struct Cluster {
+pub(crate) struct RegisterCluster {
     pub(crate) members: Vec<Member>,
     /// Number of starts of each member.
     incarnations: Vec<u64>,
@@ -55,7 +55,7 @@ fn seed_of(node: usize, incarnation: u64) -> u64 {
     incarnation << 8 | node as u64
 }
 
-impl Cluster {
+impl RegisterCluster {
     /// Returns a bootstrapped cluster of `count` members.
     pub(crate) fn new(count: usize, seed: u64) -> Self {
         let mut cluster = Self::not_bootstrapped(count, seed);

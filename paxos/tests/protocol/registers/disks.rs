@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{Generation, Message as _, NodeId, StoreId, Time};
 use quorate_paxos::register::{Body, Change, Message, RequestOutcome, State};
 
-use super::cluster::{Cluster, Packet};
+use super::cluster::{Packet, RegisterCluster};
 use super::member::Member;
 use super::partially_accepted;
 
@@ -15,7 +15,7 @@ use super::partially_accepted;
 /// now form a majority without the value. They must neither serve a read nor write another value.
 #[test]
 fn majority_with_wiped_member_does_not_lose_value() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let value = Bytes::from_static(b"kept");
     let write = cluster.submit(0, "a", 1, Change::Put(value.clone()));
     cluster.run_without(3);
@@ -37,7 +37,7 @@ fn majority_with_wiped_member_does_not_lose_value() {
 /// lost disk plus an offline member.
 #[test]
 fn request_before_bootstrap_waits_for_all_members() {
-    let mut cluster = Cluster::not_bootstrapped(3, 1);
+    let mut cluster = RegisterCluster::not_bootstrapped(3, 1);
     let early = cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"early")));
     cluster.run_without(3);
     assert_eq!(cluster.history[early].ended, None);
@@ -58,7 +58,7 @@ fn request_before_bootstrap_waits_for_all_members() {
 /// it is ignored.
 #[test]
 fn member_on_replaced_disk_reports_reason() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.execute(0, "a", 1, Change::Put(Bytes::from_static(b"old")));
     (0..3).for_each(|node| cluster.complete_write(node));
     let old = (
@@ -66,7 +66,7 @@ fn member_on_replaced_disk_reports_reason() {
         cluster.members[1].summary.clone(),
     );
     cluster.wipe(1);
-    cluster.run_until(Cluster::can_all_vote);
+    cluster.run_until(RegisterCluster::can_all_vote);
     let warnings = cluster
         .members
         .iter_mut()
@@ -107,17 +107,17 @@ fn member_on_replaced_disk_reports_reason() {
 /// and node 2's old disk responds to the rejoin without knowing that it was replaced.
 #[test]
 fn state_transfer_from_replaced_disk_is_not_accepted() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let disk_of = |member: &Member| (member.disk.clone(), member.summary.clone(), member.store);
     let old = disk_of(&cluster.members[1]);
     cluster.wipe(1);
-    cluster.run_until(Cluster::can_all_vote);
+    cluster.run_until(RegisterCluster::can_all_vote);
     let write = cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"kept")));
     cluster.run_without(3);
     assert_eq!(cluster.response(write).version, 1);
 
     let new = disk_of(&cluster.members[1]);
-    let restart_on_disk = |cluster: &mut Cluster, disk| {
+    let restart_on_disk = |cluster: &mut RegisterCluster, disk| {
         let member = &mut cluster.members[1];
         (member.disk, member.summary, member.store) = disk;
         cluster.crash(1);
@@ -137,7 +137,7 @@ fn state_transfer_from_replaced_disk_is_not_accepted() {
 /// process as the replacement.
 #[test]
 fn two_disks_claiming_one_node_admit_only_one() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let mut submit = |store, number| {
         let ballot = Generation::new(number, NodeId(2));
         let message = Message {
@@ -192,7 +192,7 @@ fn two_disks_claiming_one_node_admit_only_one() {
 /// accepted.
 #[test]
 fn member_recording_new_disk_restarts_attempts() {
-    let mut cluster = Cluster::new(5, 1);
+    let mut cluster = RegisterCluster::new(5, 1);
     let among =
         |ids: &'static [u64]| move |from, to, _: &Body| ids.contains(&from) && ids.contains(&to);
     cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
@@ -221,7 +221,7 @@ fn member_recording_new_disk_restarts_attempts() {
     };
     cluster.run_where(
         |_, _, body| is_admission_message(body),
-        Cluster::can_all_vote,
+        RegisterCluster::can_all_vote,
     );
 
     let read = cluster.submit(1, "a", 3, Change::Read);
@@ -263,7 +263,7 @@ fn proposed_state_survives_crash_of_proposer() {
     let late = std::mem::take(&mut cluster.packets);
     cluster.crash(1);
     cluster.wipe(2);
-    cluster.run_until(Cluster::can_all_vote);
+    cluster.run_until(RegisterCluster::can_all_vote);
     cluster.submit(0, "a", 3, Change::Read);
     cluster.run_without(2);
     late.iter().for_each(|packet| cluster.deliver(packet));
@@ -276,7 +276,7 @@ fn proposed_state_survives_crash_of_proposer() {
 #[test]
 #[ignore = "takes long"]
 fn state_transfer_is_sent_in_bounded_messages() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     for number in 0..9000_u64 {
         let cell = Message {
             key: Bytes::from(format!("{number}")),
@@ -321,11 +321,11 @@ fn state_transfer_is_sent_in_bounded_messages() {
 #[test]
 fn disk_lost_during_bootstrap_excludes_no_member() {
     for late_to in [1, 2] {
-        let mut cluster = Cluster::not_bootstrapped(3, 1);
+        let mut cluster = RegisterCluster::not_bootstrapped(3, 1);
         let is_bootstrap_response = |from: u64, to, body: &Body| {
             (from, to) == (3, late_to) && matches!(body, Body::New { .. } | Body::KnownBy { .. })
         };
-        let find = |cluster: &Cluster| {
+        let find = |cluster: &RegisterCluster| {
             cluster
                 .packets
                 .iter()
@@ -338,14 +338,15 @@ fn disk_lost_during_bootstrap_excludes_no_member() {
         let late = find(&cluster).expect("the response is in flight");
         cluster.packets.clear();
         cluster.wipe(2);
-        let has_waited =
-            |cluster: &Cluster| cluster.members[2].now > Time::ZERO + Duration::from_millis(250);
+        let has_waited = |cluster: &RegisterCluster| {
+            cluster.members[2].now > Time::ZERO + Duration::from_millis(250)
+        };
         cluster.run_where(
             |from, to, body| !is_bootstrap_response(from, to, body),
             has_waited,
         );
         cluster.deliver(&late);
-        cluster.run_until(Cluster::can_all_vote);
+        cluster.run_until(RegisterCluster::can_all_vote);
         cluster.execute(0, "a", 1, Change::Put(Bytes::from_static(b"x")));
         let read = cluster.execute(2, "a", 2, Change::Read);
         assert_eq!(

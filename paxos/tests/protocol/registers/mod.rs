@@ -15,9 +15,9 @@ use bytes::Bytes;
 use quorate_consensus_api::{Generation, NodeId, StoreId};
 use quorate_paxos::register::{Answer, Body, Change, Message, RequestOutcome, State};
 
-use self::cluster::{Cluster, Operation, Packet};
+use self::cluster::{Operation, Packet, RegisterCluster};
 
-fn any_change(cluster: &mut Cluster, value: Bytes) -> Change {
+fn any_change(cluster: &mut RegisterCluster, value: Bytes) -> Change {
     let version = cluster.roll(6);
     match cluster.roll(6) {
         0 | 1 => Change::Read,
@@ -36,7 +36,7 @@ fn random_schedules_keep_registers_linearizable() {
     let mut resolved = 0;
     let mut wiped = 0;
     for seed in 0..400 {
-        let mut cluster = Cluster::new([1, 3, 3, 5][seed as usize % 4], seed);
+        let mut cluster = RegisterCluster::new([1, 3, 3, 5][seed as usize % 4], seed);
         let loss = [0, 30, 150][seed as usize / 4 % 3];
         for number in 0..1500_u128 {
             let node = cluster.roll(cluster.members.len() as u64) as usize;
@@ -133,7 +133,7 @@ fn random_schedules_keep_registers_linearizable() {
 #[test]
 fn write_once_register_with_competing_writers_has_one_value() {
     for seed in 0..50 {
-        let mut cluster = Cluster::new(3, seed);
+        let mut cluster = RegisterCluster::new(3, seed);
         let requests = [0, 1, 2].map(|node| {
             let value = Bytes::from(format!("of node {node}"));
             cluster.submit(node, "leader", node as u128 + 1, Change::Init(value))
@@ -153,8 +153,8 @@ fn write_once_register_with_competing_writers_has_one_value() {
 }
 
 /// Returns three members, of which only node 1 has accepted a change to version 1.
-fn partially_accepted() -> Cluster {
-    let mut cluster = Cluster::new(3, 1);
+fn partially_accepted() -> RegisterCluster {
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
     cluster.run_until(|cluster| cluster.is_in_flight(|body| matches!(body, Body::Accept(_))));
     cluster.packets.clear();
@@ -218,7 +218,7 @@ fn failed_condition_on_partially_accepted_state_finishes_write() {
 /// first attempt.
 #[test]
 fn retried_change_takes_effect_once() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let value = |text: &'static str| Bytes::from_static(text.as_bytes());
     let first = cluster.execute(
         0,
@@ -250,7 +250,7 @@ fn retried_change_takes_effect_once() {
 /// The journal is compacted when most of it is obsolete, and recovers the same state afterwards.
 #[test]
 fn journal_with_obsolete_entries_is_compacted() {
-    let mut cluster = Cluster::new(1, 1);
+    let mut cluster = RegisterCluster::new(1, 1);
     for number in 0..6000_u128 {
         cluster.execute(
             0,
@@ -273,8 +273,8 @@ fn journal_with_obsolete_entries_is_compacted() {
 /// log's limit.
 #[test]
 fn journal_compaction_writes_bounded_batches() {
-    let mut cluster = Cluster::new(3, 1);
-    let put = |cluster: &mut Cluster, key: u64, version, value| {
+    let mut cluster = RegisterCluster::new(3, 1);
+    let put = |cluster: &mut RegisterCluster, key: u64, version, value| {
         let ballot = Generation::new(version, NodeId(2));
         let mut state = State::default();
         (state.version, state.value) = (version, Some(value));
@@ -328,7 +328,7 @@ fn journal_compaction_writes_bounded_batches() {
 }
 
 /// Runs until a proposer sends `Accept`, lets only node `to` accept it, and drops the responses.
-fn accept_only_at(cluster: &mut Cluster, to: u64) {
+fn accept_only_at(cluster: &mut RegisterCluster, to: u64) {
     cluster.run_until(|cluster| cluster.is_in_flight(|body| matches!(body, Body::Accept(_))));
     for packet in std::mem::take(&mut cluster.packets) {
         if packet.to.0 == to {
@@ -344,7 +344,7 @@ fn accept_only_at(cluster: &mut Cluster, to: u64) {
 /// other change. The change must not be applied twice.
 #[test]
 fn change_finished_by_other_member_is_recognised_by_proposer() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let value = Bytes::from_static(b"half");
     let partial = cluster.submit(0, "a", 1, Change::CompareAndSet { version: 0, value });
     accept_only_at(&mut cluster, 2);
@@ -373,7 +373,7 @@ fn change_finished_by_other_member_is_recognised_by_proposer() {
 /// report that.
 #[test]
 fn late_retry_returns_forgotten() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let change = Change::CompareAndSet {
         version: 0,
         value: Bytes::from_static(b"first"),
@@ -406,8 +406,8 @@ fn late_retry_returns_forgotten() {
 #[test]
 fn competing_register_members_do_not_starve() {
     for (members, hops) in [(2, 3), (3, 3), (3, 50), (5, 50)] {
-        let mut cluster = Cluster::new(members, 1);
-        let submit = |cluster: &mut Cluster, node| {
+        let mut cluster = RegisterCluster::new(members, 1);
+        let submit = |cluster: &mut RegisterCluster, node| {
             let number = cluster.history.len() as u128 + 1;
             cluster.submit(node, "a", number, Change::Put(Bytes::new()))
         };
@@ -440,14 +440,14 @@ fn competing_register_members_do_not_starve() {
 
 #[test]
 fn retry_without_quorum_returns_unknown() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let change = Change::CompareAndSet {
         version: 0,
         value: Bytes::from_static(b"mine"),
     };
     let first = cluster.submit(0, "a", 1, change.clone());
     accept_only_at(&mut cluster, 2); // two of three members have accepted, so the change took effect, but the responses are lost
-    let assert_times_out = |cluster: &mut Cluster, operation: usize| {
+    let assert_times_out = |cluster: &mut RegisterCluster, operation: usize| {
         while cluster.history[operation].ended.is_none() {
             cluster.packets.clear();
             cluster.pass(0, Duration::from_millis(10));

@@ -6,22 +6,22 @@ use bytes::Bytes;
 use quorate_consensus_api::Time;
 use quorate_paxos::register::{Body, Change, State, Timeouts};
 
-use super::cluster::Cluster;
+use super::cluster::RegisterCluster;
 use crate::logs::ballot;
 
 const PUT: Change = Change::Put(Bytes::from_static(b"first"));
 
 /// Returns three members, of which node 1 is in phase 1 of request 0, at ballot 1. Its messages are
 /// lost.
-fn preparing() -> Cluster {
-    let mut cluster = Cluster::new(3, 1);
+fn preparing() -> RegisterCluster {
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.submit(0, "a", 1, PUT);
     cluster.flush();
     cluster
 }
 
 /// Returns the time until node 1 needs its next tick.
-fn wait(cluster: &Cluster) -> Duration {
+fn wait(cluster: &RegisterCluster) -> Duration {
     let member = &cluster.members[0];
     member.core.deadline().since(member.now)
 }
@@ -56,7 +56,7 @@ fn response_to_other_ballot_does_not_count() {
 
 #[test]
 fn response_to_earlier_read_does_not_count() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.flush();
     cluster.submit(0, "a", 1, Change::Read);
     let earlier = cluster.flush()[0].ballot;
@@ -103,7 +103,7 @@ fn backoff_restarts_only_when_next_member_takes_its_turn() {
 
 #[test]
 fn backoff_after_slow_ballots_ends_before_the_request_times_out() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     let timeout = Timeouts::default().deadline;
     for number in 1..=10 {
         cluster.submit(0, "a", number.into(), PUT);

@@ -4,7 +4,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use quorate_consensus_api::{Membership, Wire as _};
 use quorate_paxos::register::{Change, RECENT_CHANGES_MAX, RequestOutcome, State};
 
-use super::cluster::Cluster;
+use super::cluster::RegisterCluster;
 
 const fn set_at(version: u64) -> Change {
     Change::CompareAndSet {
@@ -14,7 +14,7 @@ const fn set_at(version: u64) -> Change {
 }
 
 /// Makes `count` changes at node 1, each under a new id.
-fn put_many(cluster: &mut Cluster, count: usize) {
+fn put_many(cluster: &mut RegisterCluster, count: usize) {
     for _ in 0..count {
         let id = 100 + cluster.history.len() as u128;
         cluster.execute(0, "a", id, Change::Put(Bytes::new()));
@@ -23,7 +23,7 @@ fn put_many(cluster: &mut Cluster, count: usize) {
 
 #[test]
 fn retry_is_recognised_until_the_limit_of_later_changes() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     cluster.execute(0, "a", 1, set_at(0));
     put_many(&mut cluster, RECENT_CHANGES_MAX - 1);
     assert!(cluster.execute(0, "a", 1, set_at(0)).changed);
@@ -38,7 +38,7 @@ fn retry_is_recognised_until_the_limit_of_later_changes() {
 
 #[test]
 fn retry_of_change_that_provably_had_no_effect_is_executed() {
-    let mut cluster = Cluster::new(3, 1);
+    let mut cluster = RegisterCluster::new(3, 1);
     put_many(&mut cluster, 2 * RECENT_CHANGES_MAX);
     let current = 2 * RECENT_CHANGES_MAX as u64;
     for (id, version, changed) in [(1, current - 1, false), (2, current, true)] {

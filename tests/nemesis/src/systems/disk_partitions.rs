@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 
 use super::partitions::{Hosts, Service};
 use super::{Operator, System};
-use crate::cluster::{Cluster, SECRET_FILE};
+use crate::cluster::{NemesisCluster, SECRET_FILE};
 use crate::options::Options;
 use crate::workloads::random_prefix;
 use crate::workloads::store::{Action, Failure, Step, Store, is_read_only};
@@ -33,7 +33,7 @@ struct Client<'a> {
 }
 
 impl<'a> DiskPartitions<'a> {
-    pub(super) fn start(cluster: &'a Cluster, options: &Options) -> Result<Self> {
+    pub(super) fn start(cluster: &'a NemesisCluster, options: &Options) -> Result<Self> {
         Hosts::start(cluster, options, SERVICE).map(Self)
     }
 }

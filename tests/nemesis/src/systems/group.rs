@@ -7,7 +7,7 @@ use quorate_testkit::Random;
 use super::{
     CHANGE_TIMEOUT, Change, LEADER_TIMEOUT, Operator, oldest_and_successor, random_member,
 };
-use crate::cluster::{Cluster, CommandLine, PEER_PORT, address};
+use crate::cluster::{CommandLine, NemesisCluster, PEER_PORT, address};
 use crate::options::Engine;
 
 /// Returns the command line of a member, given its engine, its ID, whether it joins a running
@@ -15,14 +15,18 @@ use crate::options::Engine;
 pub(super) type Program = fn(Engine, u64, bool, &[u64]) -> String;
 
 pub(super) struct Group<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a NemesisCluster,
     engine: Engine,
     program: Program,
 }
 
 impl<'a> Group<'a> {
     /// Starts three members.
-    pub(super) fn start(cluster: &'a Cluster, engine: Engine, program: Program) -> Result<Self> {
+    pub(super) fn start(
+        cluster: &'a NemesisCluster,
+        engine: Engine,
+        program: Program,
+    ) -> Result<Self> {
         let group = Self {
             cluster,
             engine,

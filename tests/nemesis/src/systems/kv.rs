@@ -5,7 +5,9 @@ use redis::{Cmd, Connection, Value, cmd};
 
 use super::group::Group;
 use super::{Operator, STALE_MEMBER, System};
-use crate::cluster::{CLIENT_PORT, Cluster, PEER_PORT, SECRET_FILE, address, address_list, data};
+use crate::cluster::{
+    CLIENT_PORT, NemesisCluster, PEER_PORT, SECRET_FILE, address, address_list, data,
+};
 use crate::options::Engine;
 use crate::workloads::Workload;
 use crate::workloads::counters::Counters;
@@ -34,7 +36,7 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
 
 impl<'a> Kv<'a> {
     pub(super) fn start(
-        cluster: &'a Cluster,
+        cluster: &'a NemesisCluster,
         engine: Engine,
         has_stale_reads: bool,
     ) -> Result<Self> {

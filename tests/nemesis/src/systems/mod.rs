@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use quorate_testkit::Random;
 
-use crate::cluster::Cluster;
+use crate::cluster::NemesisCluster;
 use crate::options::{Options, SystemName};
 use crate::workloads::Workload;
 use crate::workloads::lists::{Consistency, Lists};
@@ -104,7 +104,10 @@ pub(crate) trait Operator: Sync {
 }
 
 /// Starts the initial members of the system that `options` names.
-pub(crate) fn start<'a>(options: &Options, cluster: &'a Cluster) -> Result<Box<dyn System + 'a>> {
+pub(crate) fn start<'a>(
+    options: &Options,
+    cluster: &'a NemesisCluster,
+) -> Result<Box<dyn System + 'a>> {
     Ok(match options.system {
         SystemName::Bank => Box::new(bank::Bank::start(cluster, options)?),
         SystemName::DiskPartitions => {
@@ -124,7 +127,7 @@ pub(crate) fn standard_workloads<'a>(system: &'a dyn System) -> [Box<dyn Workloa
     ]
 }
 
-fn random_member(cluster: &Cluster, random: &mut Random) -> Result<u64> {
+fn random_member(cluster: &NemesisCluster, random: &mut Random) -> Result<u64> {
     random
         .pick(&cluster.members())
         .copied()
@@ -133,7 +136,7 @@ fn random_member(cluster: &Cluster, random: &mut Random) -> Result<u64> {
 
 /// Returns the ID of the oldest member, and the ID for its successor. The IDs stay consecutive, so
 /// no two members share a machine.
-fn oldest_and_successor(cluster: &Cluster) -> Result<(u64, u64)> {
+fn oldest_and_successor(cluster: &NemesisCluster) -> Result<(u64, u64)> {
     let members = cluster.members();
     let (oldest, newest) = members
         .first()

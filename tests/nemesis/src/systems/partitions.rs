@@ -17,7 +17,8 @@ use tokio::runtime::Runtime;
 
 use super::{CHANGE_TIMEOUT, Change, Operator, oldest_and_successor, random_member, runtime};
 use crate::cluster::{
-    CLIENT_PORT, Cluster, CommandLine, PEER_PORT, SECRET_FILE, TIMEOUT, address, address_list, data,
+    CLIENT_PORT, CommandLine, NemesisCluster, PEER_PORT, SECRET_FILE, TIMEOUT, address,
+    address_list, data,
 };
 use crate::options::{Engine, Options};
 
@@ -57,7 +58,7 @@ pub(super) struct Service {
 
 /// The hosts of partitions of the type `S`.
 pub(super) struct Hosts<'a, S> {
-    pub(super) cluster: &'a Cluster,
+    pub(super) cluster: &'a NemesisCluster,
     /// The runtime of all clients.
     pub(super) runtime: Runtime,
     service: Service,
@@ -70,7 +71,11 @@ pub(super) struct Hosts<'a, S> {
 
 impl<'a, S: Partition> Hosts<'a, S> {
     /// Starts the initial hosts.
-    pub(super) fn start(cluster: &'a Cluster, options: &Options, service: Service) -> Result<Self> {
+    pub(super) fn start(
+        cluster: &'a NemesisCluster,
+        options: &Options,
+        service: Service,
+    ) -> Result<Self> {
         let hosts = Self {
             cluster,
             runtime: runtime()?,

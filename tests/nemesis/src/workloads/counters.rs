@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_tests::process::Dialog;
 
 use super::{Client, Successes, Workload};
-use crate::cluster::{CLIENT_PORT, Cluster, SECRET_FILE, TIMEOUT, address_list};
+use crate::cluster::{CLIENT_PORT, NemesisCluster, SECRET_FILE, TIMEOUT, address_list};
 
 const CLIENTS: usize = 2;
 
@@ -23,7 +23,7 @@ pub(crate) struct Counters {
 struct Session(Dialog);
 
 impl Session {
-    fn open(cluster: &Cluster, members: &[u64]) -> Result<Self> {
+    fn open(cluster: &NemesisCluster, members: &[u64]) -> Result<Self> {
         let mut command = Command::new(cluster.program("quorate-kv")?);
         command.args([
             "client",
@@ -80,7 +80,7 @@ impl Workload for Counters {
         &self.successes
     }
 
-    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+    fn read_final_state(&self, cluster: &NemesisCluster) -> Result<()> {
         let mut session = Session::open(cluster, &cluster.members())?;
         let mut counters = (0..)
             .zip(&self.increments)

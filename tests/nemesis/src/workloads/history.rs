@@ -12,7 +12,7 @@ use quorate_testkit::Random;
 
 use super::store::{Action, Failure, Step, Store, is_read_only};
 use super::{Client, Successes, key_name};
-use crate::cluster::Cluster;
+use crate::cluster::NemesisCluster;
 use crate::systems::System;
 
 /// The number of keys that are in use at a time.
@@ -145,7 +145,7 @@ impl<'a> History<'a> {
     /// transaction as a read during `time`.
     pub(super) fn read_backup(
         &self,
-        cluster: &Cluster,
+        cluster: &NemesisCluster,
         time: &Range<Instant>,
         steps: &[Step],
     ) -> Result<()> {
@@ -181,7 +181,7 @@ impl<'a> History<'a> {
     }
 
     /// Reads each key through each member.
-    pub(super) fn read_all_keys(&self, cluster: &Cluster) -> Result<()> {
+    pub(super) fn read_all_keys(&self, cluster: &NemesisCluster) -> Result<()> {
         let reads = self.all_reads();
         let mut process = self.processes.fetch_add(1, Relaxed);
         for member in cluster.members() {

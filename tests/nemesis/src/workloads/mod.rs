@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use quorate_testkit::Random;
 
-use crate::cluster::Cluster;
+use crate::cluster::NemesisCluster;
 
 /// A kind of load on the cluster.
 pub(crate) trait Workload: Sync {
@@ -29,24 +29,24 @@ pub(crate) trait Workload: Sync {
     fn successes(&self) -> &Successes;
 
     /// Reads the history that only some members may have, before a member's data is deleted.
-    fn catch_up(&self, _cluster: &Cluster) -> Result<()> {
+    fn catch_up(&self, _cluster: &NemesisCluster) -> Result<()> {
         Ok(())
     }
 
     /// Reads everything that was written, after the cluster has recovered and the clients have
     /// stopped.
-    fn read_final_state(&self, cluster: &Cluster) -> Result<()>;
+    fn read_final_state(&self, cluster: &NemesisCluster) -> Result<()>;
 
     /// Reads everything from a restored cluster. The checkers treat the result as a read during
     /// `time`, in which the backup was taken.
-    fn read_backup(&self, _cluster: &Cluster, _time: &Range<Instant>) -> Result<()> {
+    fn read_backup(&self, _cluster: &NemesisCluster, _time: &Range<Instant>) -> Result<()> {
         bail!("the workload {} cannot check a backup", self.name())
     }
 
     /// Writes the history to the directory of the run, and returns the verdict of each checker. An
     /// error means that there is no verdict. The default is for a workload that checks each
     /// response at once.
-    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
+    fn check(&self, cluster: &NemesisCluster) -> Result<Vec<Verdict>> {
         let [reads, writes] = self.successes().get();
         cluster.announce(format_args!(
             "{}: {reads} reads, {writes} writes",
@@ -85,7 +85,7 @@ pub(crate) struct Client<'a> {
     /// The index of the client within its workload.
     pub(crate) number: u64,
     pub(crate) random: Random,
-    pub(crate) cluster: &'a Cluster,
+    pub(crate) cluster: &'a NemesisCluster,
     rate: u32,
     is_stopped: &'a AtomicBool,
 }
@@ -95,7 +95,7 @@ impl<'a> Client<'a> {
         number: u64,
         random: Random,
         rate: u32,
-        cluster: &'a Cluster,
+        cluster: &'a NemesisCluster,
         is_stopped: &'a AtomicBool,
     ) -> Self {
         Self {

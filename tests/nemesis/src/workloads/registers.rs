@@ -12,7 +12,7 @@ use quorate_testkit::linearizability::{self, Call};
 use super::history::{ACTIVE_KEYS, History, Operation, in_time_order, summary};
 use super::store::{Action, Step};
 use super::{Client, Successes, Verdict, Workload};
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{NemesisCluster, TIMEOUT};
 use crate::systems::System;
 
 /// The program that runs `porcupine-rs`.
@@ -55,18 +55,18 @@ impl Workload for Registers<'_> {
         &self.0.successes
     }
 
-    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+    fn read_final_state(&self, cluster: &NemesisCluster) -> Result<()> {
         self.0.read_all_keys(cluster)
     }
 
-    fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()> {
+    fn read_backup(&self, cluster: &NemesisCluster, time: &Range<Instant>) -> Result<()> {
         self.0
             .all_reads()
             .chunks(1)
             .try_for_each(|steps| self.0.read_backup(cluster, time, steps))
     }
 
-    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
+    fn check(&self, cluster: &NemesisCluster) -> Result<Vec<Verdict>> {
         let operations = self.0.operations();
         fs::write(cluster.directory.join(FILE), edn(&operations))?;
         let output = cluster.output_of(&format!("{PORCUPINE} {FILE}"), TIMEOUT)?;

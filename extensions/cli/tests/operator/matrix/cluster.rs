@@ -1,4 +1,4 @@
-//! [`Cluster`]: the members of one cell of the matrix, whatever the place of their state.
+//! [`CellCluster`]: the members of one cell of the matrix, whatever the place of their state.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ pub(super) struct Member<S: State> {
     listener: Option<ClientListener>,
 }
 
-pub(super) struct Cluster<S: State> {
+pub(super) struct CellCluster<S: State> {
     pub(super) place: Place,
     pub(super) engine: EngineKind,
     /// The version of the programs that start from now on.
@@ -49,7 +49,7 @@ pub(super) struct Cluster<S: State> {
     pub(super) members: BTreeMap<u64, Member<S>>,
 }
 
-impl<S: State> Cluster<S> {
+impl<S: State> CellCluster<S> {
     /// Returns a cluster whose three initial members have not started.
     pub(super) fn new(name: &'static str, place: Place, engine: EngineKind, version: u32) -> Self {
         let setup = ClusterSetup::new(name, 1..=3).config(NodeConfig::default().keep_bytes(0));

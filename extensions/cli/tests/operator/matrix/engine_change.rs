@@ -1,6 +1,6 @@
 //! The procedure that changes the engine under the cluster's name.
 
-use super::cluster::Cluster;
+use super::cluster::CellCluster;
 use super::procedures::other_engine;
 use super::service::State;
 
@@ -8,7 +8,7 @@ use super::service::State;
 const REMEDIES_MAX: usize = 5;
 
 /// Runs `quorate change-engine` on each member. Returns the text of a refusal.
-pub(super) async fn change_engine<S: State>(cluster: &mut Cluster<S>) -> Result<(), String> {
+pub(super) async fn change_engine<S: State>(cluster: &mut CellCluster<S>) -> Result<(), String> {
     let new = other_engine(cluster.engine);
     let ids = cluster.ids();
     cluster.stop(ids.clone()).await;
@@ -35,7 +35,7 @@ pub(super) async fn change_engine<S: State>(cluster: &mut Cluster<S>) -> Result<
 }
 
 async fn change_each<S: State>(
-    cluster: &Cluster<S>,
+    cluster: &CellCluster<S>,
     ids: &[u64],
     engine: &str,
 ) -> Result<(), String> {

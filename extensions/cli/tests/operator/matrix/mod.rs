@@ -16,7 +16,7 @@ use quorate::disk::OnDisk;
 use quorate::offline::engine_named;
 
 use self::Cell::{Refused, Skipped, Works};
-use self::cluster::{Cluster, Place};
+use self::cluster::{CellCluster, Place};
 use self::procedures::{Procedure, back_up, other_engine, restore};
 use self::service::{Database, Memory, State};
 use self::workload::Workload;
@@ -56,7 +56,7 @@ const MATRIX: [(Procedure, [[Cell; 2]; 3]); 11] = [
 ];
 
 async fn check_cell<S: State>(engine: EngineKind, place: Place, procedure: Procedure, cell: Cell) {
-    let mut cluster = Cluster::<S>::new(
+    let mut cluster = CellCluster::<S>::new(
         NAME,
         place,
         engine,

@@ -14,7 +14,7 @@ use quorate_tests::copy_directory;
 use quorate_tests::files::flip_in_segment;
 use quorate_tests::wait::eventually;
 
-use super::cluster::{Cluster, Place};
+use super::cluster::{CellCluster, Place};
 use super::engine_change::change_engine;
 use super::service::{Operation, State};
 use super::workload::{Workload, execute, read};
@@ -49,7 +49,7 @@ impl Procedure {
     /// Runs the procedure on `cluster`, which may become a new cluster.
     pub(super) async fn run<S: State>(
         self,
-        cluster: &mut Cluster<S>,
+        cluster: &mut CellCluster<S>,
         workload: &mut Workload,
     ) -> Result<(), Refusal> {
         match self {
@@ -133,7 +133,7 @@ impl Procedure {
 
 /// Stops member `id`, and damages an entry that follows all commands of the workload. Asserts that
 /// the member refuses its log.
-async fn stop_and_damage<S: State>(cluster: &mut Cluster<S>, id: u64) {
+async fn stop_and_damage<S: State>(cluster: &mut CellCluster<S>, id: u64) {
     for text in ["the damaged entry", "a later entry"] {
         execute(cluster, || Operation::Mark(text.to_owned())).await;
         cluster.wait_until_voter(id).await;
@@ -150,7 +150,7 @@ async fn stop_and_damage<S: State>(cluster: &mut Cluster<S>, id: u64) {
     assert!(refused.contains("is damaged"), "{refused}");
 }
 
-async fn truncate<S: State>(cluster: &Cluster<S>, id: u64) {
+async fn truncate<S: State>(cluster: &CellCluster<S>, id: u64) {
     let command = format!("log truncate {}", cluster.log_directory(id).display());
     let (_, shown) = crate::quorate("", &command).await;
     let store = shown
@@ -165,7 +165,7 @@ async fn truncate<S: State>(cluster: &Cluster<S>, id: u64) {
     assert_eq!(code, 0, "{output}");
 }
 
-async fn add<S: State>(cluster: &Cluster<S>, id: u64) {
+async fn add<S: State>(cluster: &CellCluster<S>, id: u64) {
     eventually("the learner is added", async || {
         cluster.node(1).add_learner(id, "").await
     })
@@ -178,7 +178,7 @@ async fn add<S: State>(cluster: &Cluster<S>, id: u64) {
 
 /// A host of partitions returns by itself. Any other member is removed, and added again with empty
 /// directories.
-async fn lose_log<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
+async fn lose_log<S: State>(cluster: &mut CellCluster<S>) -> Result<(), Refusal> {
     cluster.stop([3]).await;
     fs::remove_dir_all(cluster.log_directory(3)).unwrap();
     let started = cluster.try_start(3, RecoveryMode::Strict).await;
@@ -197,7 +197,7 @@ async fn lose_log<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
     Ok(())
 }
 
-async fn put_back_older_database<S: State>(cluster: &mut Cluster<S>, workload: &mut Workload) {
+async fn put_back_older_database<S: State>(cluster: &mut CellCluster<S>, workload: &mut Workload) {
     let state = cluster.state_directory(3);
     let older = cluster.setup.directory("older");
     copy_directory(&state, &older);
@@ -209,7 +209,7 @@ async fn put_back_older_database<S: State>(cluster: &mut Cluster<S>, workload: &
     cluster.start([3]).await;
 }
 
-pub(super) async fn back_up<S: State>(cluster: &Cluster<S>) -> Vec<u8> {
+pub(super) async fn back_up<S: State>(cluster: &CellCluster<S>) -> Vec<u8> {
     let mut backup = Vec::new();
     match &cluster.members[&1].partitions {
         Some(partitions) => drop(partitions.backup(&mut backup).await.unwrap()),
@@ -218,7 +218,7 @@ pub(super) async fn back_up<S: State>(cluster: &Cluster<S>) -> Vec<u8> {
     backup
 }
 
-fn new_member<S: State>(new: &Cluster<S>, id: u64) -> NewMember {
+fn new_member<S: State>(new: &CellCluster<S>, id: u64) -> NewMember {
     fs::create_dir_all(new.setup.directory(id)).unwrap();
     NewMember::new(
         new.setup.name,
@@ -229,10 +229,14 @@ fn new_member<S: State>(new: &Cluster<S>, id: u64) -> NewMember {
 }
 
 /// Replaces `cluster` by a restored cluster. The backup of a group is restored as nodes.
-pub(super) async fn restore<S: State>(cluster: &mut Cluster<S>, backup: &[u8], engine: EngineKind) {
+pub(super) async fn restore<S: State>(
+    cluster: &mut CellCluster<S>,
+    backup: &[u8],
+    engine: EngineKind,
+) {
     cluster.stop(cluster.ids()).await;
     if cluster.place == Place::Partition {
-        *cluster = Cluster::new("restored", Place::Partition, engine, 1);
+        *cluster = CellCluster::new("restored", Place::Partition, engine, 1);
         cluster.start(IDS).await;
         cluster.partitions(1).ready().await.unwrap();
         cluster
@@ -242,7 +246,7 @@ pub(super) async fn restore<S: State>(cluster: &mut Cluster<S>, backup: &[u8], e
             .unwrap();
         return;
     }
-    *cluster = Cluster::new("restored", Place::Node, engine, 1);
+    *cluster = CellCluster::new("restored", Place::Node, engine, 1);
     for id in IDS {
         let opened = OpenBackup::open(Cursor::new(backup.to_vec()))
             .await
@@ -255,11 +259,11 @@ pub(super) async fn restore<S: State>(cluster: &mut Cluster<S>, backup: &[u8], e
 }
 
 /// Replaces the stopped `cluster` by a cluster from the directories of member 1.
-async fn recover_node<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
+async fn recover_node<S: State>(cluster: &mut CellCluster<S>) -> Result<(), Refusal> {
     let survivor = Survivor::open(cluster.log_directory(1))
         .await
         .map_err(refusal)?;
-    let new = Cluster::new("recovered", Place::Node, cluster.engine, 1);
+    let new = CellCluster::new("recovered", Place::Node, cluster.engine, 1);
     let store = survivor.log().store();
     for id in IDS {
         let database = S::IS_ON_DISK
@@ -276,7 +280,7 @@ async fn recover_node<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal>
     Ok(())
 }
 
-async fn recover_partitions<S: State>(cluster: &mut Cluster<S>) {
+async fn recover_partitions<S: State>(cluster: &mut CellCluster<S>) {
     cluster.wait_until_voter(1).await;
     cluster.stop([2, 3]).await;
     let partitions = cluster.partitions(1).clone();

@@ -9,7 +9,7 @@ use quorate_tests::jobs::{Command, Response};
 use quorate_tests::process::RERUN;
 use quorate_tests::wait::eventually;
 
-use super::cluster::{Cluster, Place};
+use super::cluster::{CellCluster, Place};
 use super::service::{Jobs, Operation, State};
 
 /// The number that the timer adds and emits.
@@ -27,7 +27,7 @@ pub(super) struct Workload {
 
 impl Workload {
     /// Leaves a part of the state in a snapshot on every member, and another part only in the log.
-    pub(super) async fn begin<S: State>(cluster: &Cluster<S>) -> Self {
+    pub(super) async fn begin<S: State>(cluster: &CellCluster<S>) -> Self {
         let mut workload = Self {
             session: None,
             numbers: vec![1],
@@ -61,7 +61,7 @@ impl Workload {
     }
 
     /// Adds the next number.
-    pub(super) async fn add<S: State>(&mut self, cluster: &Cluster<S>) {
+    pub(super) async fn add<S: State>(&mut self, cluster: &CellCluster<S>) {
         let number = self.numbers.len() as u64 + 1;
         execute(cluster, || Operation::Job(Command::Add(number))).await;
         self.numbers.push(number);
@@ -69,7 +69,7 @@ impl Workload {
 
     /// Checks that all running members have the same state, with each acknowledged command once,
     /// and that the cluster serves.
-    pub(super) async fn check<S: State>(&mut self, cluster: &Cluster<S>) {
+    pub(super) async fn check<S: State>(&mut self, cluster: &CellCluster<S>) {
         let first = cluster.ids()[0];
         eventually("the timer", async || {
             read(cluster, first).await.numbers.contains(&TIMED)
@@ -118,7 +118,7 @@ impl Workload {
     }
 
     /// Sends the first command of the session again. It must get its first response.
-    async fn repeat_first_command<S: State>(&self, cluster: &Cluster<S>) {
+    async fn repeat_first_command<S: State>(&self, cluster: &CellCluster<S>) {
         let Some(session) = self.session else { return };
         let node = cluster.node(cluster.ids()[0]);
         let op = SessionOp::Command {
@@ -139,13 +139,13 @@ impl Workload {
 }
 
 /// Adds a number, and removes it with the command of version 1.
-async fn use_version_1<S: State>(cluster: &Cluster<S>) {
+async fn use_version_1<S: State>(cluster: &CellCluster<S>) {
     execute(cluster, || Operation::Job(Command::Add(0))).await;
     execute(cluster, || Operation::Job(Command::Pop)).await;
 }
 
 /// Executes a command once. A read first waits for a leader, so that no outcome is unknown.
-pub(super) async fn execute<S: State>(cluster: &Cluster<S>, operation: impl Fn() -> Operation) {
+pub(super) async fn execute<S: State>(cluster: &CellCluster<S>, operation: impl Fn() -> Operation) {
     let id = cluster.ids()[0];
     let attempt = async || {
         read(cluster, id).await;
@@ -167,7 +167,7 @@ pub(super) async fn execute<S: State>(cluster: &Cluster<S>, operation: impl Fn()
 }
 
 /// Returns the result of a linearizable read through member `id`.
-pub(super) async fn read<S: State>(cluster: &Cluster<S>, id: u64) -> Jobs {
+pub(super) async fn read<S: State>(cluster: &CellCluster<S>, id: u64) -> Jobs {
     match &cluster.members[&id].partitions {
         Some(partitions) => eventually("a read", async || partitions.query(()).await).await,
         None => {
@@ -181,7 +181,7 @@ pub(super) async fn read<S: State>(cluster: &Cluster<S>, id: u64) -> Jobs {
 
 /// Returns the state of the replica on member `id`. A stale read of partitions uses the local
 /// replica.
-async fn read_own<S: State>(cluster: &Cluster<S>, id: u64) -> Jobs {
+async fn read_own<S: State>(cluster: &CellCluster<S>, id: u64) -> Jobs {
     match &cluster.members[&id].partitions {
         Some(partitions) => eventually("a read", async || partitions.query_stale(()).await).await,
         None => read(cluster, id).await,

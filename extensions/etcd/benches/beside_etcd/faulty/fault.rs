@@ -13,7 +13,7 @@ use quorate_tests::small_disk::SmallDisk;
 use tokio::time::timeout;
 
 use crate::REGION;
-use crate::cluster::Cluster;
+use crate::cluster::ComparedCluster;
 use crate::program::Kind;
 use crate::service::TOGGLE_STUCK;
 use crate::writer::{Refusals, Writer};
@@ -47,7 +47,7 @@ impl Fault {
     }
 
     /// Injects the fault at the member on `host`. Returns `None` if this machine lacks the means.
-    pub fn inject(self, cluster: &Cluster, host: usize) -> Option<Injected<'_>> {
+    pub fn inject(self, cluster: &ComparedCluster, host: usize) -> Option<Injected<'_>> {
         let mut tracer = None;
         match self {
             Self::StuckApply => cluster.members[host].signal(TOGGLE_STUCK),
@@ -70,7 +70,7 @@ impl Fault {
 /// A fault in progress. Dropping the value ends the fault.
 pub struct Injected<'a> {
     fault: Fault,
-    cluster: &'a Cluster,
+    cluster: &'a ComparedCluster,
     host: usize,
     pub began: Instant,
     /// The `link_bytes` at `began`.
@@ -152,7 +152,7 @@ impl Drop for Injected<'_> {
 
 /// Attaches `strace` to the member on `host`. Returns `None` if `strace` is missing or may not
 /// attach.
-fn delay_syncs(cluster: &Cluster, host: usize) -> Option<Process> {
+fn delay_syncs(cluster: &ComparedCluster, host: usize) -> Option<Process> {
     let member = &cluster.members[host];
     let mut strace = Command::new("strace");
     strace
@@ -173,12 +173,12 @@ fn delay_syncs(cluster: &Cluster, host: usize) -> Option<Process> {
     Some(tracer)
 }
 
-fn peers(cluster: &Cluster, host: usize) -> impl Iterator<Item = usize> {
+fn peers(cluster: &ComparedCluster, host: usize) -> impl Iterator<Item = usize> {
     (0..cluster.members.len()).filter(move |peer| *peer != host)
 }
 
 /// Sets the bandwidth between `host` and each other member, in Mbit/s.
-fn set_bandwidth(cluster: &Cluster, host: usize, megabits_per_second: Option<NonZeroU32>) {
+fn set_bandwidth(cluster: &ComparedCluster, host: usize, megabits_per_second: Option<NonZeroU32>) {
     let link = Link {
         megabits_per_second,
         ..Link::with_round_trip(REGION)
@@ -187,7 +187,7 @@ fn set_bandwidth(cluster: &Cluster, host: usize, megabits_per_second: Option<Non
 }
 
 /// Returns the bytes so far on each link between `host` and another member.
-fn link_bytes(cluster: &Cluster, host: usize) -> Vec<u64> {
+fn link_bytes(cluster: &ComparedCluster, host: usize) -> Vec<u64> {
     peers(cluster, host)
         .flat_map(|peer| [(host, peer), (peer, host)])
         .map(|(from, to)| cluster.network.sent_bytes(from, to))

@@ -21,7 +21,7 @@ use quorate_lock::lock;
 use quorate_network::Link;
 use tokio::runtime::Builder;
 
-use crate::cluster::{Cluster, uniform_network};
+use crate::cluster::{ComparedCluster, uniform_network};
 use crate::comparison::{Comparison, Figures};
 use crate::options::Options;
 use crate::program::{Kind, Program};
@@ -150,12 +150,12 @@ fn in_parallel<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> T + Sync) -> 
     })
 }
 
-fn start(program: &Program) -> Result<Cluster, Failure> {
+fn start(program: &Program) -> Result<ComparedCluster, Failure> {
     let network = uniform_network(MEMBERS + 1, REGION)?;
     for host in 0..MEMBERS {
         network.set_between(CLIENT_HOST, host, Link::with_round_trip(CLIENT_ROUND_TRIP));
     }
-    let cluster = Cluster::start_with(program, network, MEMBERS, Some(DISK_BYTES))?;
+    let cluster = ComparedCluster::start_with(program, network, MEMBERS, Some(DISK_BYTES))?;
     wait_until_ready(&cluster)?;
     Ok(cluster)
 }
@@ -163,7 +163,7 @@ fn start(program: &Program) -> Result<Cluster, Failure> {
 /// Writes before and during the fault, and checks the result. Must run on `CLIENT_HOST`. Returns
 /// `None` if this machine cannot inject the fault.
 fn measure_cluster(
-    cluster: &Cluster,
+    cluster: &ComparedCluster,
     fault: Fault,
     role: Role,
     options: &Options,
@@ -216,7 +216,7 @@ fn measure_cluster(
 
 /// Spawns the writers of each policy. Every write has a new key.
 async fn spawn_writers(
-    cluster: &Cluster,
+    cluster: &ComparedCluster,
     victim: usize,
 ) -> Result<[Arc<Mutex<Timeline>>; 2], Failure> {
     let timelines: [Arc<Mutex<Timeline>>; 2] = Default::default();

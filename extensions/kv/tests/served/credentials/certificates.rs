@@ -29,7 +29,7 @@ fn as_strs(options: &[String]) -> Vec<&str> {
 #[test]
 fn peer_with_wrong_or_no_certificate_is_rejected() {
     let [good, bad] = [(); 2].map(|()| Files::new().with_new_certificates());
-    let mut cluster = Cluster::start_with(&as_strs(&options(&good, "{id}")));
+    let mut cluster = KvCluster::start_with(&as_strs(&options(&good, "{id}")));
     cluster.kill(3);
     let output = assert_peer_rejected(
         &cluster,
@@ -72,7 +72,7 @@ fn peer_with_wrong_or_no_certificate_is_rejected() {
 #[test]
 fn peer_with_tls_among_peers_without_is_rejected() {
     let directory = Files::new().with_new_certificates();
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(3);
     let output = assert_peer_rejected(
         &cluster,
@@ -94,7 +94,7 @@ fn invalid_certificate_files_prevent_start() {
         "hollow",
         "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
     );
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     // After SIGKILL, the next start could print an additional warning about the log.
     cluster.terminate(3);
     let refused = |files: [&str; 3], words: &[&str]| {
@@ -165,7 +165,7 @@ fn invalid_certificate_files_prevent_start() {
 #[test]
 fn cluster_name_invalid_in_certificates_prevents_start() {
     let directory = Files::new().with_new_certificates();
-    let mut cluster = Cluster::start();
+    let mut cluster = KvCluster::start();
     cluster.kill(3);
     let options = options(&directory, "3");
     let mut command = with_credentials(&cluster, 3, &as_strs(&options));
@@ -181,7 +181,7 @@ fn cluster_name_invalid_in_certificates_prevents_start() {
 #[test]
 fn sighup_reloads_certificates() {
     let [now, next] = [(); 2].map(|()| Files::new().with_new_certificates());
-    let mut cluster = Cluster::start_with(&as_strs(&options(&now, "{id}")));
+    let mut cluster = KvCluster::start_with(&as_strs(&options(&now, "{id}")));
     let copy = |name: &str| {
         std::fs::copy(next.path(name), now.path(name)).expect("a file can be copied");
     };
@@ -202,7 +202,7 @@ fn sighup_reloads_certificates() {
 #[test]
 fn sighup_with_invalid_certificate_keeps_previous() {
     let directory = Files::new().with_new_certificates();
-    let mut cluster = Cluster::start_with(&as_strs(&options(&directory, "{id}")));
+    let mut cluster = KvCluster::start_with(&as_strs(&options(&directory, "{id}")));
     cluster.kill(3);
     let certificate = directory.path("node-3.pem");
     let key = directory.path("node-3-key.pem");

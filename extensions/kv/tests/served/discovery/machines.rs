@@ -5,11 +5,11 @@ use std::ops::{Deref, DerefMut};
 use quorate_tests::wait::eventually_blocking;
 
 use crate::health::OBSERVED;
-use crate::processes::Cluster;
+use crate::processes::KvCluster;
 
 /// Machines that are numbered from 0. Discovery chooses their member IDs.
 pub(crate) struct Machines {
-    cluster: Cluster,
+    cluster: KvCluster,
     /// The value of `--seeds`.
     pub(crate) seeds: String,
     /// The number of keys whose writes were acknowledged.
@@ -17,15 +17,15 @@ pub(crate) struct Machines {
 }
 
 impl Deref for Machines {
-    type Target = Cluster;
+    type Target = KvCluster;
 
-    fn deref(&self) -> &Cluster {
+    fn deref(&self) -> &KvCluster {
         &self.cluster
     }
 }
 
 impl DerefMut for Machines {
-    fn deref_mut(&mut self) -> &mut Cluster {
+    fn deref_mut(&mut self) -> &mut KvCluster {
         &mut self.cluster
     }
 }
@@ -33,7 +33,7 @@ impl DerefMut for Machines {
 impl Machines {
     /// Returns unstarted machines, of which the first three are the seeds.
     pub(crate) fn new() -> Self {
-        let cluster = Cluster::unstarted(&OBSERVED);
+        let cluster = KvCluster::unstarted(&OBSERVED);
         Self {
             seeds: cluster.addresses(0..3, "peer"),
             cluster,

@@ -1,6 +1,6 @@
 //! Splits on disk that cannot finish.
 
-use super::cluster::Cluster;
+use super::cluster::StorageSimulation;
 use super::disk_table::OVERSIZED_KEY;
 use super::{Disk, FIRST, SECOND_GROUP};
 use crate::Error;
@@ -9,7 +9,7 @@ use crate::tests::assert_no_violation;
 
 #[test]
 fn split_with_oversized_key_is_abandoned_and_succeeds_once_key_fits() {
-    let (mut cluster, _) = Cluster::<Disk>::filled(21, 3);
+    let (mut cluster, _) = StorageSimulation::<Disk>::filled(21, 3);
     cluster
         .world
         .run_ok_on(1, async |actor| actor.write_once(&[OVERSIZED_KEY]).await);
@@ -44,7 +44,7 @@ fn split_with_oversized_key_is_abandoned_and_succeeds_once_key_fits() {
 
 #[test]
 fn split_whose_new_group_has_declined_is_abandoned_by_next_leader() {
-    let (mut cluster, _) = Cluster::<Disk>::filled(22, 3);
+    let (mut cluster, _) = StorageSimulation::<Disk>::filled(22, 3);
     super::until_sealed(&mut cluster);
     let declined = cluster.world.run_ok_on(1, async |actor| {
         actor

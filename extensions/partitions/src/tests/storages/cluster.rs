@@ -1,4 +1,4 @@
-//! [`Cluster`]: simulated hosts whose table is in memory or on disk, with clients that send
+//! [`StorageSimulation`]: simulated hosts whose table is in memory or on disk, with clients that send
 //! exactly-once commands and take backups.
 
 use std::collections::BTreeSet;
@@ -220,12 +220,12 @@ impl<S: Storage> Actor<S> {
 }
 
 /// A simulated cluster that starts with one range on the hosts 1 to 3.
-pub(crate) struct Cluster<S: Storage> {
+pub(crate) struct StorageSimulation<S: Storage> {
     pub(crate) world: World<S>,
     directory: TempDir,
 }
 
-impl<S: Storage> Cluster<S> {
+impl<S: Storage> StorageSimulation<S> {
     pub(crate) fn new(seed: u64, hosts: u64, has_clients: bool) -> Self {
         Self::in_directory::<Raft>(tempfile::tempdir().unwrap(), seed, hosts, has_clients)
     }

@@ -6,7 +6,7 @@ use quorate_tests::small_disk::SmallDisk;
 use quorate_tests::wait::eventually_blocking;
 use tempfile::TempDir;
 
-use super::cluster::Cluster;
+use super::cluster::StorageSimulation;
 use super::{Disk, assert_refused, backup_of_two_ranges, send_images};
 use crate::tests::assert_no_violation;
 
@@ -14,13 +14,13 @@ use crate::tests::assert_no_violation;
 const WITHIN_RESERVE_BYTES: u64 = 9 << 20;
 
 /// Runs `test` with three hosts whose databases share a disk with a reserve of 10 MiB.
-fn on_small_disk(seed: u64, test: impl FnOnce(&mut Cluster<Disk>, &SmallDisk)) {
+fn on_small_disk(seed: u64, test: impl FnOnce(&mut StorageSimulation<Disk>, &SmallDisk)) {
     let root = TempDir::new().unwrap();
     let Some(disk) = SmallDisk::mount(root.path(), 100 << 20) else {
         return;
     };
     let directory = TempDir::new_in(root.path()).unwrap();
-    let mut cluster = Cluster::in_directory::<Raft>(directory, seed, 3, false);
+    let mut cluster = StorageSimulation::in_directory::<Raft>(directory, seed, 3, false);
     cluster
         .world
         .run_ok_on(1, async |actor| actor.partitions.ready().await);

@@ -16,7 +16,7 @@ use quorate::{Paxos, Raft};
 use quorate_consensus_api::{GroupId, NodeId};
 use quorate_testkit::hosts::{NetworkFaults, ReplicaFault};
 
-use self::cluster::{Backup, Cluster, Request, Storage};
+use self::cluster::{Backup, Request, Storage, StorageSimulation};
 pub(super) use self::cluster::{Disk, Memory};
 use super::actors::Actor;
 use super::table::{Append, REPORTS_SIZE, Rows};
@@ -61,7 +61,7 @@ fn all() -> Span {
 
 /// Retries each request on `host`, and returns the outcomes.
 fn retry_all<S: Storage>(
-    cluster: &mut Cluster<S>,
+    cluster: &mut StorageSimulation<S>,
     host: u64,
     requests: &[Request],
 ) -> Vec<OnceOutcome<usize>> {
@@ -78,7 +78,7 @@ fn retry_all<S: Storage>(
 /// Retries requests after a restart from snapshots, after a split that separates the keys of a
 /// request, and on a replica that has received its state by a snapshot.
 pub(super) fn retries<S: Storage>() -> Violations {
-    let (mut cluster, requests) = Cluster::<S>::filled(1, 4);
+    let (mut cluster, requests) = StorageSimulation::<S>::filled(1, 4);
     for host in 1..=3 {
         cluster.world.run_ok_on(host, async |actor| {
             let replica = actor.partitions.context().replica(FIRST).unwrap();
@@ -110,7 +110,7 @@ pub(super) fn retries<S: Storage>() -> Violations {
 }
 
 pub(super) fn expired_retry<S: Storage>() -> Violations {
-    let (mut cluster, requests) = Cluster::<S>::filled(2, 1);
+    let (mut cluster, requests) = StorageSimulation::<S>::filled(2, 1);
     cluster.world.sim.run_for(301 * SECOND);
     let outcomes = retry_all(&mut cluster, 1, &requests[..1]);
     let violations = cluster.finish();
@@ -122,7 +122,7 @@ pub(super) fn expired_retry<S: Storage>() -> Violations {
 }
 
 /// Starts a split at `i`, and waits until host 1 has applied the seal.
-fn until_sealed<S: Storage>(cluster: &mut Cluster<S>) {
+fn until_sealed<S: Storage>(cluster: &mut StorageSimulation<S>) {
     cluster
         .world
         .sim
@@ -139,7 +139,7 @@ fn until_sealed<S: Storage>(cluster: &mut Cluster<S>) {
 
 /// Exports from a host without replicas while the new group of a split cannot open.
 pub(super) fn export_of_sealed_half<S: Storage>() -> Violations {
-    let (mut cluster, _) = Cluster::<S>::filled(3, 4);
+    let (mut cluster, _) = StorageSimulation::<S>::filled(3, 4);
     until_sealed(&mut cluster);
     for host in cluster.world.sim.nodes() {
         let until = cluster.world.sim.now() + SECOND / 2;
@@ -160,7 +160,7 @@ pub(super) fn export_of_sealed_half<S: Storage>() -> Violations {
 
 /// Returns the backup and the rows of a cluster with two ranges.
 fn backup_of_two_ranges<S: Storage>() -> (Backup, Rows) {
-    let (mut source, _) = Cluster::<S>::filled(4, 1);
+    let (mut source, _) = StorageSimulation::<S>::filled(4, 1);
     source.world.run_ok_on(1, async |actor| {
         actor.partitions.split("i").await?;
         Ok((actor.back_up().await?, actor.scan().await?))
@@ -187,7 +187,7 @@ async fn send_images<S: Storage>(
 
 fn import_with_power_loss<S: Storage>() -> Violations {
     let (backup, rows) = backup_of_two_ranges::<S>();
-    let mut target = Cluster::<S>::new(5, 4, false);
+    let mut target = StorageSimulation::<S>::new(5, 4, false);
     let first_attempt = backup.clone();
     target.world.run_ok_on(4, async |actor| {
         actor.partitions.ready().await?;
@@ -242,7 +242,7 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>, words: &str) {
 /// A command is applied after the importer has found the partition empty. An abort must not delete
 /// its value.
 pub(super) fn write_before_fence<S: Storage>() -> Violations {
-    let mut cluster = Cluster::<S>::new(6, 1, false);
+    let mut cluster = StorageSimulation::<S>::new(6, 1, false);
     let fenced = cluster.world.run_ok_on(1, async |actor| {
         let router = actor.router();
         let step = |step| ShardStep::Import {
@@ -276,7 +276,7 @@ pub(super) fn write_before_fence<S: Storage>() -> Violations {
 
 fn damaged_image<S: Storage>() -> Violations {
     let (backup, _) = backup_of_two_ranges::<S>();
-    let mut target = Cluster::<S>::new(7, 1, false);
+    let mut target = StorageSimulation::<S>::new(7, 1, false);
     target.world.run_ok_on(1, async move |actor| {
         let router = actor.router();
         let (image, chunks) = &backup[0];
@@ -317,7 +317,7 @@ fn damaged_image<S: Storage>() -> Violations {
 /// The old group's leader reaches the new group only by RPCs, which the network loses and reorders.
 /// On disk, the last page also arrives first, and a key's row exceeds a chunk.
 pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
-    let (mut cluster, _) = Cluster::<S>::filled(8, 3);
+    let (mut cluster, _) = StorageSimulation::<S>::filled(8, 3);
     cluster.world.run_ok_on(1, async |actor| {
         let append = Append(vec![Key::from("q"); 150], u64::from(u8::MAX));
         actor.partitions.propose(S::command(append)).await?;
@@ -386,7 +386,7 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
 
 fn sizes<S: Storage>() -> Violations {
     REPORTS_SIZE.set(false);
-    let (mut cluster, _) = Cluster::<S>::filled(9, 1);
+    let (mut cluster, _) = StorageSimulation::<S>::filled(9, 1);
     cluster.world.run_ok_on(1, async |actor| {
         let replica = actor.partitions.context().replica(FIRST).unwrap();
         let clock = actor.partitions.clock();
@@ -411,7 +411,7 @@ fn sizes<S: Storage>() -> Violations {
 /// Cuts the power of all hosts, or kills one host, at a random point after the seal. Returns true
 /// if the split was in progress then.
 fn interrupt_split_on_disk(seed: u64) -> bool {
-    let (mut cluster, requests) = Cluster::<Disk>::filled(seed, 3);
+    let (mut cluster, requests) = StorageSimulation::<Disk>::filled(seed, 3);
     until_sealed(&mut cluster);
     cluster
         .world
@@ -445,7 +445,7 @@ fn split_on_disk_interrupted_by_kills_loses_nothing() {
 
 #[test]
 fn replica_on_disk_without_log_keeps_old_database_as_orphan() {
-    let (mut cluster, _) = Cluster::<Disk>::filled(10, 3);
+    let (mut cluster, _) = StorageSimulation::<Disk>::filled(10, 3);
     cluster.world.run_ok_on(3, async |actor| {
         // Only a flush makes the data of this database durable.
         actor
@@ -473,7 +473,7 @@ fn check_random_faults<S: Storage, E: Engine>(seeds: Range<u64>, seconds: u32) {
     let mut splits = 0;
     for seed in seeds {
         let mut cluster =
-            Cluster::<S>::in_directory::<E>(tempfile::tempdir().unwrap(), seed, 4, true);
+            StorageSimulation::<S>::in_directory::<E>(tempfile::tempdir().unwrap(), seed, 4, true);
         cluster.world.run_with_faults(seconds * SECOND, |_| ());
         assert_no_violation(format_args!("seed {seed}"), cluster.finish());
         acknowledged += cluster.world.history().acknowledged();

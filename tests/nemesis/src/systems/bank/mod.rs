@@ -12,7 +12,7 @@ use self::ledger::{ACCOUNTS, OPENING_BALANCE};
 use self::transfers::{Transfers, account};
 use super::partitions::{Hosts, Service};
 use super::{CHANGE_TIMEOUT, Operator, System};
-use crate::cluster::{Cluster, SECRET_FILE, endpoints};
+use crate::cluster::{NemesisCluster, SECRET_FILE, endpoints};
 use crate::options::Options;
 use crate::workloads::lists::Consistency;
 use crate::workloads::store::{Failure, Step, Store, is_read_only};
@@ -59,7 +59,7 @@ impl Hosts<'_, Tablet> {
 }
 
 impl<'a> Bank<'a> {
-    pub(super) fn start(cluster: &'a Cluster, options: &Options) -> Result<Self> {
+    pub(super) fn start(cluster: &'a NemesisCluster, options: &Options) -> Result<Self> {
         let hosts = Hosts::<Tablet>::start(cluster, options, SERVICE)?;
         let open = format!("open {ACCOUNTS} --balance {OPENING_BALANCE}");
         cluster.retry("the accounts", || hosts.bank(&open))?;

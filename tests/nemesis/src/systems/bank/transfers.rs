@@ -12,7 +12,7 @@ use quorate_partitions::KeyRange;
 use quorate_transactions::{Error, Table, Tablet, Transaction, TransactionName};
 
 use super::ledger::{ACCOUNTS, Audit, Ledger, OPENING_BALANCE, TELLERS, Transfer};
-use crate::cluster::Cluster;
+use crate::cluster::NemesisCluster;
 use crate::systems::partitions::Hosts;
 use crate::workloads::{Client, Successes, Verdict, Workload};
 
@@ -285,11 +285,11 @@ impl Workload for Transfers<'_> {
         &self.successes
     }
 
-    fn read_final_state(&self, _: &Cluster) -> Result<()> {
+    fn read_final_state(&self, _: &NemesisCluster) -> Result<()> {
         self.audit_in_all_ways(None)
     }
 
-    fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()> {
+    fn read_backup(&self, cluster: &NemesisCluster, time: &Range<Instant>) -> Result<()> {
         self.repeat_first_transfer()?;
         self.audit_in_all_ways(Some(time))?;
         cluster
@@ -299,7 +299,7 @@ impl Workload for Transfers<'_> {
             .map(drop)
     }
 
-    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
+    fn check(&self, cluster: &NemesisCluster) -> Result<Vec<Verdict>> {
         let ledger = lock(&self.ledger).clone();
         let transfers = ledger
             .transfers

@@ -11,7 +11,7 @@ use quorate_testkit::Random;
 use quorate_tests::process::Process;
 
 use super::{ETCD_PORT, Etcd, Gateway};
-use crate::cluster::{Cluster, address};
+use crate::cluster::{NemesisCluster, address};
 use crate::faults::Fault;
 use crate::sandbox::Unsupported;
 use crate::systems::{Operator, random_member};
@@ -42,7 +42,7 @@ fn etcdctl() -> Command {
 
 impl Holder {
     /// Grants a lease at `member`, and waits until a client of all members has renewed the lease.
-    fn start(cluster: &Cluster, member: u64) -> Result<Self> {
+    fn start(cluster: &NemesisCluster, member: u64) -> Result<Self> {
         let lease = cluster.retry("a lease", || Gateway(member).grant(TTL))?;
         let endpoints: Vec<_> = cluster
             .members()

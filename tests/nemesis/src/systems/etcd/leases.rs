@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::json;
 
 use super::{Gateway, number};
-use crate::cluster::Cluster;
+use crate::cluster::NemesisCluster;
 use crate::systems::random_member;
 use crate::workloads::store::REQUEST_TIMEOUT;
 use crate::workloads::{Client, Successes, Workload};
@@ -126,7 +126,7 @@ impl Workload for Leases {
     }
 
     /// Waits until each member has deleted the keys of all leases.
-    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+    fn read_final_state(&self, cluster: &NemesisCluster) -> Result<()> {
         cluster.members().into_iter().try_for_each(|member| {
             cluster.retry(&format!("the end of all leases at member {member}"), || {
                 let found = Gateway(member).leases_with_keys()?;

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use self::leases::Leases;
 use self::watches::Watches;
 use super::{Change, LEADER_TIMEOUT, Operator, System, oldest_and_successor, random_member};
-use crate::cluster::{Cluster, CommandLine, PEER_PORT, address, data};
+use crate::cluster::{CommandLine, NemesisCluster, PEER_PORT, address, data};
 use crate::http;
 use crate::options::Engine;
 use crate::workloads::Workload;
@@ -27,7 +27,7 @@ const ETCD_PORT: u16 = 2379;
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct Etcd<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a NemesisCluster,
     engine: Engine,
     watches: Watches,
     leases: Leases,
@@ -172,7 +172,7 @@ impl Store for Gateway {
 }
 
 impl<'a> Etcd<'a> {
-    pub(super) fn start(cluster: &'a Cluster, engine: Engine) -> Result<Self> {
+    pub(super) fn start(cluster: &'a NemesisCluster, engine: Engine) -> Result<Self> {
         cluster.install(1..=3, |id| command_line(engine, id, "new"))?;
         Ok(Self {
             cluster,

@@ -11,7 +11,7 @@ use quorate_lock::lock;
 use serde_json::{Value, json};
 
 use super::{Gateway, number};
-use crate::cluster::Cluster;
+use crate::cluster::NemesisCluster;
 use crate::systems::random_member;
 use crate::workloads::store::REQUEST_TIMEOUT;
 use crate::workloads::{Client, Successes, Verdict, Workload};
@@ -146,7 +146,7 @@ impl Workload for Watches {
     }
 
     /// Watches the whole history at each member, up to the last revision that a client knows.
-    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+    fn read_final_state(&self, cluster: &NemesisCluster) -> Result<()> {
         let mut revisions = lock(&self.revisions);
         let last = revisions
             .events
@@ -173,7 +173,7 @@ impl Workload for Watches {
         Ok(())
     }
 
-    fn check(&self, _: &Cluster) -> Result<Vec<Verdict>> {
+    fn check(&self, _: &NemesisCluster) -> Result<Vec<Verdict>> {
         let revisions = lock(&self.revisions);
         let summary = format!(
             "{} revisions, {} puts",

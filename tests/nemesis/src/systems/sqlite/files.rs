@@ -9,7 +9,7 @@ use replicated_sqlite::Sqlite;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OpenFlags, Row};
 
-use crate::cluster::{Cluster, data};
+use crate::cluster::{NemesisCluster, data};
 
 /// Selects the replicated tables. The other two tables depend on how a member has divided the log
 /// into batches.
@@ -20,7 +20,7 @@ type Contents = BTreeMap<String, Vec<Vec<Value>>>;
 
 /// Waits until the files of all members are intact, and have the same rows. No client may write
 /// meanwhile.
-pub(super) fn check(cluster: &Cluster) -> Result<()> {
+pub(super) fn check(cluster: &NemesisCluster) -> Result<()> {
     let file = |id| current_file(&cluster.directory.join(data(id)).join("state"));
     cluster.retry("intact and equal databases", || {
         compare(

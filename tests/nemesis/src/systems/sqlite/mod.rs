@@ -21,7 +21,9 @@ use self::orders::Orders;
 use self::webhook::Webhook;
 use super::group::Group;
 use super::{Operator, System, runtime};
-use crate::cluster::{CLIENT_PORT, Cluster, PEER_PORT, SECRET_FILE, address, address_list, data};
+use crate::cluster::{
+    CLIENT_PORT, NemesisCluster, PEER_PORT, SECRET_FILE, address, address_list, data,
+};
 use crate::options::Engine;
 use crate::workloads::Workload;
 use crate::workloads::store::{Action, Failure, Step, Store, is_read_only};
@@ -38,7 +40,7 @@ pub(super) struct Sqlite<'a> {
 
 /// Connects clients to the current members.
 struct Connector<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a NemesisCluster,
     runtime: Runtime,
 }
 
@@ -62,7 +64,7 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
 }
 
 impl<'a> Sqlite<'a> {
-    pub(super) fn start(cluster: &'a Cluster, engine: Engine) -> Result<Self> {
+    pub(super) fn start(cluster: &'a NemesisCluster, engine: Engine) -> Result<Self> {
         let group = Group::start(cluster, engine, command_line)?;
         let connector = Arc::new(Connector {
             cluster,

@@ -11,7 +11,7 @@ use replicated_sqlite::{Command, Statement, Value};
 use super::feed::Feed;
 use super::webhook::Webhook;
 use super::{Connector, Session, files};
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{NemesisCluster, TIMEOUT};
 use crate::systems::random_member;
 use crate::workloads::{Client, Successes, Workload};
 
@@ -182,7 +182,7 @@ impl Workload for Orders<'_> {
 
     /// A member that has installed a snapshot lacks the earlier changes. So a single member may have
     /// the next page of the feed.
-    fn catch_up(&self, cluster: &Cluster) -> Result<()> {
+    fn catch_up(&self, cluster: &NemesisCluster) -> Result<()> {
         let mut members = cluster.members();
         cluster.retry("the next page of the feed", || {
             members.rotate_left(1);
@@ -190,7 +190,7 @@ impl Workload for Orders<'_> {
         })
     }
 
-    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+    fn read_final_state(&self, cluster: &NemesisCluster) -> Result<()> {
         let mut members = cluster.members();
         let session = self.connector.session(members[0], Some(TIMEOUT))?;
         cluster.retry("all timers and events", || {

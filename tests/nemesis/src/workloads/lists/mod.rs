@@ -15,7 +15,7 @@ pub(crate) use self::checker::Consistency;
 use super::history::{History, Operation, in_time_order, summary};
 use super::store::{Action, Step};
 use super::{Client, Successes, Verdict, Workload};
-use crate::cluster::Cluster;
+use crate::cluster::NemesisCluster;
 use crate::systems::System;
 
 /// Maximum number of keys in a transaction.
@@ -68,16 +68,16 @@ impl Workload for Lists<'_> {
         &self.history.successes
     }
 
-    fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
+    fn read_final_state(&self, cluster: &NemesisCluster) -> Result<()> {
         self.history.read_all_keys(cluster)
     }
 
-    fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()> {
+    fn read_backup(&self, cluster: &NemesisCluster, time: &Range<Instant>) -> Result<()> {
         self.history
             .read_backup(cluster, time, &self.history.all_reads())
     }
 
-    fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
+    fn check(&self, cluster: &NemesisCluster) -> Result<Vec<Verdict>> {
         let operations = self.history.operations();
         fs::write(cluster.directory.join("lists.edn"), edn(&operations))?;
         let result = checker::check(&operations, self.consistency).map(|()| summary(&operations));
