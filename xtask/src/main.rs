@@ -2,8 +2,6 @@
 //!
 //! [`steps`] has the table of all checks, and [`runner`] runs them. The other modules implement the
 //! steps.
-//!
-//! A *step* is one named check. A *tier* is a set of steps: `ci` or `full`.
 
 mod bench;
 mod book;

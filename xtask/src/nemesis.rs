@@ -1,6 +1,4 @@
 //! The steps that run the nemesis, which injects faults into clusters of real processes.
-//!
-//! The `ci` tier of steps runs for every change, and the `full` tier before a release.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

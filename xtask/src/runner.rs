@@ -1,6 +1,4 @@
 //! Runs steps in two lanes, each step in a process of its own, and prints a summary.
-//!
-//! A *step* is one named check. A *lane* is a sequence of steps, and both lanes run concurrently.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,6 +1,4 @@
 //! The steps that simulate clusters, check models and seed bugs.
-//!
-//! A *seeded bug* is a deliberate defect that a test enables, to show that the checks detect it.
 
 use anyhow::{Result, ensure};
 use xshell::{Shell, cmd};

@@ -1,8 +1,5 @@
 //! The steps that check the TLA+ specifications in `spec/`, and validate traces of the simulator
 //! against them.
-//!
-//! A *seeded bug* is a deliberate defect, which must violate a property. The *bounds* of a
-//! configuration are the size of its model.
 
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::camino::Utf8Path;

@@ -11,7 +11,7 @@ use crate::{
     specifications, suites, threads,
 };
 
-/// When a step must pass.
+/// A set of steps, by when they must pass.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
     /// For every change.
@@ -30,7 +30,7 @@ impl Tier {
     }
 }
 
-/// The two lanes run at the same time. Each lane runs its steps in the order of the table.
+/// A sequence of steps, in the order of the table. The two lanes run at the same time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     /// For steps that depend on real time, or that build in `target/debug`.

@@ -1,6 +1,6 @@
 //! Runs the model checker TLC, and reads its configurations and its output.
 //!
-//! A *seeded bug* is a deliberate defect of a specification, which the constant `Bug` enables.
+//! The constant `Bug` of a specification enables a seeded bug, which must violate a property.
 
 use std::fmt::Write;
 use std::time::Instant;

@@ -1,7 +1,4 @@
 //! The bank's transactions. They work the same on the table of a host and on a remote table.
-//!
-//! A *table* is a transactional key-value store, and a *host* is a process that stores some of its
-//! partitions.
 
 use quorate_partitions::KeyRange;
 use quorate_transactions::{Error, Table, Transaction, TransactionName};

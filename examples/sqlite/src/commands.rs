@@ -1,7 +1,5 @@
-//! [`Command`], and the tables for timers, events, members and the change feed.
-//!
-//! An *outbox* is a queue of events in the replicated state, for delivery to another system. The
-//! *change feed* lists the committed transactions.
+//! [`Command`], and the tables for timers, events, members and the change feed. The change feed
+//! lists the committed transactions.
 
 use quorate::ApplyContext;
 use quorate::changes::ChangePosition;

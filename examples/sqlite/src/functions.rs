@@ -3,8 +3,6 @@
 //!
 //! The authorizer cannot do this: it sees neither the arguments of a call nor the functions in a
 //! column's `DEFAULT`.
-//!
-//! *Log time* is the timestamp of an entry, which is equal on all nodes.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

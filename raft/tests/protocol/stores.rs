@@ -1,5 +1,4 @@
-//! Tests of how a leader records the stores of the members. A *store* is a node's disk, identified
-//! by a random ID.
+//! Tests of how a leader records the store IDs of the members.
 
 use quorate_consensus_api::{Engine, Event, Index, NodeId, Outcome, Role, StoreId};
 use quorate_engine::{MembershipChange, TransferRequest};

@@ -1,6 +1,5 @@
-//! Measures writes at two close members when the third member is far away and leads at first.
-//!
-//! *Leader placement* moves leadership to the member at which writes are quickest.
+//! Measures leader placement: writes at two close members when the third member is far away and
+//! leads at first.
 
 use std::time::{Duration, Instant};
 

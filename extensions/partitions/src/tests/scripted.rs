@@ -1,8 +1,5 @@
 //! Scripted faults at critical points. Each script returns the violated properties, so that `bugs`
 //! can run it too.
-//!
-//! In a split, the old group *seals* the upper *half* of its range (stops serving those keys), and
-//! *releases* it once the new group has it.
 
 use std::ops::Range;
 use std::time::Duration;
