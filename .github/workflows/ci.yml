@@ -79,3 +79,12 @@ jobs:
           [[ $STEPS != *:* ]] || export QUORATE_SHARD=${STEPS#*:}
           read -ra steps <<<"${STEPS%:*}"
           .ci/run "$TIER" "${steps[@]}"
+      - name: Keep the time of each step and test
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: times-${{ strategy.job-index }}
+          path: |
+            target/xtask/times.txt
+            target/nextest/*/junit.xml
+          overwrite: true
