@@ -13,6 +13,7 @@ use quorate_consensus_api::{Lane, NodeId, PeerRefusalKind, Transport, TransportE
 use quorate_test_base::wait::eventually;
 use quorate_transport_tcp::{Resolver, Tcp};
 use tokio::net::TcpListener;
+use tokio::time::sleep;
 
 use crate::captured_log::lines_with;
 use crate::member::{Member, config, frame, identity, listen};

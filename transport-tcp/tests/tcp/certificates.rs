@@ -30,9 +30,17 @@ const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// The refusal of node 1 when node 2 presents a wrong certificate.
 const NOT_ACCEPTED: &str = "the certificate of node 2 is not accepted by node 1";
 
-impl Authority {
+/// Issues the certificates of members.
+trait MemberAuthority {
     /// Issues a certificate for server and client authentication. Returns the certificate and its
     /// key.
+    fn issue_to(&self, name: &str) -> [Vec<u8>; 2];
+
+    /// Returns TLS settings with a new certificate for `name`.
+    fn tls(&self, name: &str) -> Tls;
+}
+
+impl MemberAuthority for Authority {
     fn issue_to(&self, name: &str) -> [Vec<u8>; 2] {
         let uses = vec![
             ExtendedKeyUsagePurpose::ServerAuth,

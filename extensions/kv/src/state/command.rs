@@ -12,11 +12,14 @@ use serde::{Deserialize, Serialize};
 /// A command of the state machine. The store applies each command atomically.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
+    /// A single step.
     Step(Step),
     /// MULTI ... EXEC. Applies all `steps`, unless a key in `watched` no longer has the given
     /// version (`None`: the key did not exist).
     Transaction {
+        /// The keys of WATCH, with their versions.
         watched: Vec<(Bytes, Option<u64>)>,
+        /// The steps, in order.
         steps: Vec<Step>,
     },
 }
@@ -65,16 +68,22 @@ pub enum Step {
 /// The arguments of SET and its variants.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Set {
+    /// The key.
     pub key: Bytes,
+    /// The new value.
     pub value: Bytes,
+    /// When the value is written.
     pub condition: Condition,
+    /// The TTL of the key.
     pub lifetime: Lifetime,
+    /// What the response contains.
     pub answer: SetAnswer,
 }
 
 /// The condition under which a [`Set`] writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Condition {
+    /// Whether or not the key exists.
     Always,
     /// NX.
     IfAbsent,
@@ -85,6 +94,7 @@ pub enum Condition {
 /// The TTL that a [`Set`] gives the key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Lifetime {
+    /// No TTL.
     Unlimited,
     /// EX, PX: milliseconds after the log time.
     Millis(u64),
