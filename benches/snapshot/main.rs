@@ -22,33 +22,14 @@ mod archive;
 mod backup;
 mod cluster;
 mod file_transfer;
-#[allow(
-    dead_code,
-    unused_imports,
-    unreachable_pub,
-    reason = "the benchmark uses only the store, not the server around it"
-)]
-#[path = "../../extensions/kv/src/state"]
-mod kv {
-    pub(crate) mod command;
-    pub(crate) mod expiry;
-    pub(crate) mod glob;
-    pub(crate) mod integer;
-    pub(crate) mod keyspace;
-    pub(crate) mod snapshot;
-    pub(crate) mod store;
-}
 mod load;
-#[path = "../../extensions/cli/src/paced.rs"]
-mod paced;
 mod process;
 mod state;
 
 use benches::Failure;
 use benches::median::median;
 use benches::process::number;
-use cluster::{Cluster, Transfer};
-use kv::{command, store};
+use cluster::{SnapshotCluster, Transfer};
 use state::State;
 
 /// The parameters from the command line.
@@ -88,7 +69,7 @@ fn main() -> Result<(), Failure> {
 /// Runs the rounds, and prints the latencies and the memory of each.
 fn measure(plan: &Plan) -> Result<(), Failure> {
     let directory = tempfile::tempdir()?;
-    let mut cluster = Cluster::start(plan, directory.path())?;
+    let mut cluster = SnapshotCluster::start(plan, directory.path())?;
     let rate = plan.bytes_per_second.map_or("no limit".to_owned(), |rate| {
         format!("{} MiB/s", rate >> 20)
     });

@@ -4,9 +4,6 @@
 
 mod dependencies;
 mod footprint;
-#[path = "../support/generated.rs"]
-#[allow(dead_code, reason = "the package `tests` uses the rest")]
-pub mod generated;
 mod hidden_items;
 mod import_cycles;
 mod incidents;

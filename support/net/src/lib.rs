@@ -31,14 +31,8 @@
 //! ```
 
 mod auth;
-#[cfg(all(test, feature = "tls"))]
-#[allow(dead_code, unreachable_pub, reason = "shared with other crates")]
-#[path = "../../../tests/support/authority.rs"]
-mod authority;
 mod budget;
 mod byte_stream;
-#[cfg(test)]
-mod captured_log;
 mod dial;
 #[cfg(feature = "http")]
 pub mod http;

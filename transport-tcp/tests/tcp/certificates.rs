@@ -1,10 +1,6 @@
 //! Tests of mutual TLS: a node refuses peers without the right certificate, and both sides report
 //! the cause.
 
-#[allow(dead_code, unreachable_pub, reason = "shared with other tests")]
-#[path = "../../../tests/support/authority.rs"]
-mod authority;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +9,8 @@ use quorate_consensus_api::health::{Findings, ProblemKind};
 use quorate_consensus_api::{
     ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
 };
+use quorate_test_base::authority::Authority;
+use quorate_test_base::wait::eventually;
 use quorate_transport_tcp::{Listener, Secret, Tcp, Tls};
 use rcgen::ExtendedKeyUsagePurpose;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -24,19 +22,25 @@ use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use self::authority::Authority;
 use crate::member::{Member, config, frame, identity, listen};
 use crate::raw_peer::{REFUSAL, RawFrame, RawPeer, hello};
 use crate::streams::{assert_frames_arrive, pair_in_memory};
-use crate::wait::eventually;
 
 const QUIET_PERIOD: Duration = Duration::from_millis(300);
 /// The refusal of node 1 when node 2 presents a wrong certificate.
 const NOT_ACCEPTED: &str = "the certificate of node 2 is not accepted by node 1";
 
-impl Authority {
+/// Issues the certificates of members.
+trait MemberAuthority {
     /// Issues a certificate for server and client authentication. Returns the certificate and its
     /// key.
+    fn issue_to(&self, name: &str) -> [Vec<u8>; 2];
+
+    /// Returns TLS settings with a new certificate for `name`.
+    fn tls(&self, name: &str) -> Tls;
+}
+
+impl MemberAuthority for Authority {
     fn issue_to(&self, name: &str) -> [Vec<u8>; 2] {
         let uses = vec![
             ExtendedKeyUsagePurpose::ServerAuth,

@@ -3,8 +3,6 @@
 
 #![allow(clippy::cast_precision_loss, reason = "approximate values suffice")]
 
-#[path = "../../../../benches/shared/accounts.rs"]
-mod accounts;
 mod cluster;
 
 use std::fs::{self, File};
@@ -18,11 +16,12 @@ use clap::Parser;
 use quorate::ReadLevel;
 use quorate::machine::Payload;
 use quorate_load::{self as load, Table, rounds};
+use quorate_test_base::sqlite_accounts as accounts;
 use replicated_sqlite::{Command, Sqlite, Statement};
 use rusqlite::Connection;
 use tokio::task::JoinHandle;
 
-use crate::cluster::Cluster;
+use crate::cluster::MeasuredCluster;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -136,7 +135,7 @@ fn copy(file: &Path) -> Result<f64, Failure> {
 }
 
 struct Benchmark {
-    cluster: Cluster,
+    cluster: MeasuredCluster,
     options: Options,
     /// The number of acknowledged transactions.
     written: Arc<AtomicU64>,
@@ -316,7 +315,7 @@ async fn main() -> Result<(), Failure> {
     Connection::open(&file)?.execute_batch(&accounts::create(options.mebibytes))?;
     File::open(&file)?.sync_all()?;
     let mut bench = Benchmark {
-        cluster: Cluster::new(directory)?,
+        cluster: MeasuredCluster::new(directory)?,
         options,
         written: Arc::default(),
     };

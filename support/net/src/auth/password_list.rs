@@ -249,12 +249,12 @@ fn digest(password: &[u8]) -> Digest {
 mod tests {
     use std::fs;
 
+    use quorate_test_base::captured_log::CapturedLog;
     use tempfile::NamedTempFile;
 
     use super::PasswordFormat::{Bytes, Line};
     use super::*;
     use crate::auth::saved::tests::encodings;
-    use crate::captured_log::CapturedLog;
 
     fn describe(file: &NamedTempFile, format: PasswordFormat) -> PasswordFile {
         PasswordFile {

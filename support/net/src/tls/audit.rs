@@ -249,10 +249,10 @@ fn now() -> LogTime {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
+    use quorate_test_base::authority::Authority;
+    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
 
     use super::*;
-    use crate::authority::Authority;
 
     fn audit(
         issuer: &Authority,
