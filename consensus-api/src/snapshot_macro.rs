@@ -30,7 +30,7 @@
 /// That is why this counter counts no command before version 1 is agreed.
 ///
 /// ```
-/// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
+/// use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 /// use serde::{Deserialize, Serialize};
 ///
 /// /// The state since version 1.

@@ -68,7 +68,7 @@ LastTerm(s) == IF log[s] = <<>> THEN 0 ELSE log[s][Len(log[s])].term
 CommittedChanges(s) == {i \in 1..commit[s] : MembersAt(s, i) # MembersAt(s, i - 1)}
 
 -----------------------------------------------------------------------------
-(* The checks of Replica::handle_unchecked_message, by store r, on a message  *)
+(* The checks of members::admission in the replica, by store r, on a message  *)
 (* from store s                                                               *)
 
 (* Members::is_of_cluster and handshake::relation                             *)

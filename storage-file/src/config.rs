@@ -10,7 +10,7 @@ options! {
     /// Start from the default and use the setters:
     ///
     /// ```
-    /// use quorate_storage_file::{RecoveryMode, FileLogConfig};
+    /// use quorate::config::{FileLogConfig, RecoveryMode};
     /// let config = FileLogConfig::default().confirmed(RecoveryMode::Quarantine);
     /// ```
     #[derive(Clone, Copy, Debug)]

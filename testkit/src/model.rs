@@ -10,7 +10,9 @@ use quorate_consensus_api::{Entry, EntryKind, Generation, Index, LogSummary, Op,
 /// The contents of a log, as a map and a few fields. Compare your own storage with it.
 ///
 /// ```
-/// use quorate_consensus_api::{Entry, Generation, Index, NodeId, Op};
+/// use quorate::NodeId;
+/// use quorate::engine::{Entry, Generation, Op};
+/// use quorate::machine::Index;
 /// use quorate_testkit::conformance::Model;
 ///
 /// let put = |index| Op::Put(Entry::noop(Generation::new(1, NodeId(1)), Index(index)));

@@ -71,12 +71,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     (
         "quorate-coordination",
         &["quorate-consensus-api", "quorate-node"],
-        &[
-            "quorate",
-            "quorate-paxos",
-            "quorate-storage-file",
-            "quorate-testkit",
-        ],
+        &["quorate-paxos", "quorate-storage-file", "quorate-testkit"],
     ),
     (
         "quorate-discovery",
@@ -87,7 +82,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-node",
             "quorate-storage-file",
         ],
-        &["quorate"],
+        &[],
     ),
     (
         "quorate-partitions",
@@ -97,7 +92,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-durable",
             "quorate-node",
         ],
-        &["quorate", "quorate-storage-file", "quorate-testkit"],
+        &["quorate-storage-file", "quorate-testkit"],
     ),
     (
         "quorate-transactions",
@@ -107,12 +102,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-node",
             "quorate-partitions",
         ],
-        &[
-            "quorate",
-            "quorate-load",
-            "quorate-storage-file",
-            "quorate-testkit",
-        ],
+        &["quorate-load", "quorate-storage-file", "quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),
     ("quorate-program", &["quorate-consensus-api"], &[]),
@@ -124,7 +114,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-node",
             "quorate-partitions",
         ],
-        &["quorate"],
+        &[],
     ),
     (
         "quorate-testkit",
@@ -224,7 +214,9 @@ fn dependency_violation(
         return (!in_tests && is_pure && IMPURE.contains(&dependency)).then_some(forbidden);
     }
     let is_allowed = uses.contains(&dependency) || COMMON.contains(&dependency);
-    if !(is_allowed || (in_tests && tests_use.contains(&dependency))) {
+    // The examples of the API documentation import from the facade, as a service does.
+    let is_allowed_in_tests = tests_use.contains(&dependency) || dependency == "quorate";
+    if !(is_allowed || (in_tests && is_allowed_in_tests)) {
         return Some(forbidden);
     }
     // A published package needs versions for its dependencies. Dev-dependencies without a version

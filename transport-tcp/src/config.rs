@@ -10,7 +10,7 @@ options! {
     /// what you need:
     ///
     /// ```
-    /// use quorate_transport_tcp::TcpConfig;
+    /// use quorate::config::TcpConfig;
     /// let config = TcpConfig::default().frame_bytes_max(4 << 20);
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]

@@ -10,7 +10,7 @@ use quorate_consensus_api::NodeId;
 /// Any list of node IDs and addresses converts into `Peers`:
 ///
 /// ```
-/// use quorate_transport_tcp::Peers;
+/// use quorate::transport::Peers;
 /// let peers = Peers::from([(1, "10.0.0.1:7000"), (2, "10.0.0.2:7000"), (3, "node-3.example:7000")]);
 /// assert_eq!(peers.address(2), Some("10.0.0.2:7000"));
 /// ```

@@ -55,7 +55,8 @@ pub trait Variants: Sized {
 /// invocation lists them. A tuple field needs a name, as in `0: last`.
 ///
 /// ```
-/// use quorate_consensus_api::{Index, Wire, wire};
+/// use quorate::engine::{Wire, wire};
+/// use quorate::machine::Index;
 ///
 /// struct Message {
 ///     slot: Index,

@@ -10,7 +10,8 @@ use crate::NodeId;
 /// (Steele, Lea, Flood 2014, figure 15), and the field is its state.
 ///
 /// ```
-/// use quorate_consensus_api::{Prng, NodeId};
+/// use quorate::NodeId;
+/// use quorate::engine::Prng;
 ///
 /// let mut prng = Prng::of(7, NodeId(1));
 /// assert_eq!(prng.roll(), Prng::of(7, NodeId(1)).roll());

@@ -33,7 +33,7 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 /// `quorate::disk::DiskStateMachine` instead of this trait.
 ///
 /// ```
-/// use quorate_consensus_api::{ApplyContext, StateMachine, snapshot_with_serde};
+/// use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Clone, Default, Serialize, Deserialize)]

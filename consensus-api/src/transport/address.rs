@@ -16,7 +16,7 @@ const EXPECTED_FORMAT: &str =
 /// resolves nothing.
 ///
 /// ```
-/// use quorate_consensus_api::{Address, AddressError};
+/// use quorate::transport::{Address, AddressError};
 /// let address: Address = "node-1.example:7000".parse()?;
 /// assert_eq!((address.host(), address.port()), ("node-1.example", 7000));
 /// // A `tcp://` prefix, a trailing slash and surrounding spaces are ignored.

@@ -71,7 +71,7 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// ```
     /// # use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
-    /// use quorate_consensus_api::health::{Condition, ProblemKind};
+    /// use quorate::health::{Condition, ProblemKind};
     ///
     /// # fn add<S: quorate_consensus_api::StateMachine>(node: quorate_node::Node<S>, is_mail_down: Arc<AtomicBool>) {
     /// let _guard = node.add_health_check(move |findings| {

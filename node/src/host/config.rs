@@ -7,7 +7,7 @@ options! {
     /// also has a [`NodeConfig`](crate::NodeConfig).
     ///
     /// ```
-    /// let config = quorate_node::HostConfig::default().cache_bytes_max(1 << 30);
+    /// let config = quorate::config::HostConfig::default().cache_bytes_max(1 << 30);
     /// ```
     #[derive(Clone, Copy, Debug)]
     pub struct HostConfig {

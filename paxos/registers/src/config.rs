@@ -11,7 +11,8 @@ options! {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// use quorate_registers::RegistersConfig;
+    /// # mod quorate { pub use quorate_registers as registers; }
+    /// use quorate::registers::RegistersConfig;
     /// let config = RegistersConfig::new("settings", 1, [1, 2, 3]).deadline(Duration::from_secs(10));
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,7 +3,7 @@
 //!
 //! ```
 //! use quorate_testkit::conformance;
-//! use quorate_node::{LocalNetwork, MemoryLog};
+//! use quorate::local::{LocalNetwork, MemoryLog};
 //!
 //! // A durable log. The closure creates a new location, and returns a function that opens the log there, any number of times:
 //! //     conformance::log_storage(|| {

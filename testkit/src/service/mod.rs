@@ -2,7 +2,8 @@
 //! replicas.
 //!
 //! ```
-//! use quorate_consensus_api::{ApplyContext, Engine, StateMachine, snapshot_with_serde};
+//! use quorate::engine::Engine;
+//! use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
 //! use quorate_testkit::service::Service;
 //!
 //! #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]

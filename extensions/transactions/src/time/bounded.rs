@@ -19,8 +19,7 @@ use crate::time::millis;
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_consensus_api::Clock;
-/// use quorate_node::SystemClock;
+/// use quorate::transport::{Clock, SystemClock};
 /// use quorate_transactions::time::BoundedClock;
 ///
 /// let clock = BoundedClock::new(SystemClock::new(), 200, Duration::from_secs(60));

@@ -94,7 +94,7 @@ impl ClockAhead {
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_consensus_api::LogTime;
+/// use quorate::machine::LogTime;
 /// use quorate_transactions::time::HybridClock;
 ///
 /// let (mut sender, mut receiver) = (HybridClock::default(), HybridClock::default());

@@ -39,7 +39,8 @@ use crate::protocol::wire::{Call, WireError};
 /// calls go only to the given addresses.
 ///
 /// ```no_run
-/// use quorate_client::{AdminClient, Secret};
+/// use quorate::admin::AdminClient;
+/// use quorate::client::Secret;
 ///
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let secret = Secret::from_file("/etc/orders/operator.secret")?;

@@ -41,7 +41,8 @@ use crate::archive::members::Members;
 /// for an unreachable node before it accepts a gap. On a nearly full disk, the archiver waits.
 ///
 /// ```no_run
-/// use quorate_client::{AdminClient, Archiver, ArchiverConfig};
+/// use quorate::admin::AdminClient;
+/// use quorate::archive::{Archiver, ArchiverConfig};
 ///
 /// # async fn example(admin: AdminClient) -> Result<(), Box<dyn std::error::Error>> {
 /// let archiver = Archiver::open("/var/archive/orders", admin, ArchiverConfig::default()).await?;

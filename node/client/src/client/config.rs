@@ -9,7 +9,7 @@ options! {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// use quorate_client::ClientConfig;
+    /// use quorate::config::ClientConfig;
     /// let config = ClientConfig::default().request_timeout(Duration::from_secs(5));
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@ use crate::client::tls::ClientTls;
 /// both. The default has neither. The credentials also hold the client's [dialer](Self::dialer).
 ///
 /// ```no_run
-/// use quorate_client::{ClientCredentials, Remote, Secret};
+/// use quorate::client::{ClientCredentials, Remote, Secret};
 ///
 /// # fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let credentials = ClientCredentials::default().secret(Secret::from_file("/etc/orders/service.secret")?);

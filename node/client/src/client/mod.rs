@@ -66,7 +66,9 @@ const UNANSWERED: Error = Error::outcome_unknown(NO_RESPONSE);
 ///
 /// ```no_run
 /// # use quorate_consensus_api::Queryable;
-/// use quorate_client::{Client, ClientConfig, ClientCredentials};
+/// use quorate::Client;
+/// use quorate::client::ClientCredentials;
+/// use quorate::config::ClientConfig;
 ///
 /// # fn connect<S: Queryable>() -> Client<S> {
 /// Client::connect("counters", ["10.0.0.1:6400"], ClientCredentials::default(), ClientConfig::default())

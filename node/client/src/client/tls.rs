@@ -22,7 +22,7 @@ use crate::protocol::wire::PROTOCOL;
 /// dialled host, as with HTTPS.
 ///
 /// ```no_run
-/// use quorate_client::{ClientCredentials, ClientTls, Remote, Secret};
+/// use quorate::client::{ClientCredentials, ClientTls, Remote, Secret};
 ///
 /// # fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let tls = ClientTls::from_file("/etc/orders/ca.pem")?;

@@ -20,7 +20,8 @@ use crate::server::tls::ListenerTls;
 ///
 /// ```no_run
 /// # use quorate_consensus_api::Queryable;
-/// use quorate_client::{ClientAccess, ClientListenerConfig, Permission, Secret};
+/// use quorate::client::{ClientAccess, Permission, Secret};
+/// use quorate::config::ClientListenerConfig;
 /// use tokio::net::TcpListener;
 ///
 /// # async fn open<S: Queryable>(node: quorate_node::Node<S, ()>) -> Result<(), Box<dyn std::error::Error>> {

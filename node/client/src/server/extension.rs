@@ -23,7 +23,8 @@ const UNSENDABLE: &str =
 /// Clients use an [`ExtensionClient`](crate::ExtensionClient).
 ///
 /// ```no_run
-/// use quorate_client::{ClientCredentials, ClientListener, Extension, ExtensionClient, ExtensionRequest, Permission};
+/// use quorate::ClientListener;
+/// use quorate::client::{ClientCredentials, Extension, ExtensionClient, ExtensionRequest, Permission};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Serialize, Deserialize)]

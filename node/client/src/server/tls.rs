@@ -37,7 +37,7 @@ const TLS_ONLY: AcceptPolicy = AcceptPolicy {
 /// certificate, in addition to secrets or instead.
 ///
 /// ```no_run
-/// use quorate_client::{ClientAccess, ListenerTls, Permission};
+/// use quorate::client::{ClientAccess, ListenerTls, Permission};
 ///
 /// # fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let tls = ListenerTls::from_files("/etc/orders/node-1.pem", "/etc/orders/node-1-key.pem")?

@@ -2,6 +2,9 @@
 //!
 //! Each frame names its sender's store. Most messages count only if that store belongs to this
 //! cluster, and the membership records no other store for the sender.
+//!
+//! A peer of an unsupported release is refused before this decision. The part that gets an admitted
+//! message may still reject its content.
 
 use quorate_consensus_api::{Generation, Membership, Message, NodeId, StoreId};
 
@@ -136,6 +139,7 @@ impl<O: Clone> WatchedMembers<O> {
 #[cfg(test)]
 mod tests {
     use quorate_consensus_api::Index;
+    use quorate_serde_check::PayloadSchema;
 
     use super::Admission::{Discovery, Handshake, Member};
     use super::*;
@@ -186,6 +190,10 @@ mod tests {
             (version, discovery),
             (NodeMessage::MembersWanted, discovery),
             (NodeMessage::Members(Membership::default()), discovery),
+            (
+                NodeMessage::PayloadSchema(PayloadSchema::default()),
+                discovery,
+            ),
             (NodeMessage::StoreQuery, [Handshake; 7]),
             (NodeMessage::Hello, [Handshake; 7]),
             (awaited, [Handshake; 7]),

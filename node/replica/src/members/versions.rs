@@ -192,7 +192,7 @@ impl Versions {
 
     /// Returns the response to a forwarded entry whose commands a member cannot decode.
     #[inline]
-    pub(crate) fn refuse_forwarded(
+    pub(crate) fn check_forwarded(
         &self,
         from: NodeId,
         entry: &Entry,

@@ -312,7 +312,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         )
     }
 
-    /// Returns whether this node refuses new requests with [`RESTORING`], so that the callers can
+    /// Returns whether this node refuses new requests with `RESTORING`, so that the callers can
     /// ask another member. A transfer and a restore that end within a round fail no request.
     #[inline]
     pub(super) fn is_in_long_restore(&self, now: Time) -> bool {

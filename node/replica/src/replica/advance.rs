@@ -159,7 +159,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         while let Some(entry) =
             self.requests
-                .next_local_entry(&self.engine, &self.log_clock, &mut self.cx)
+                .forward_or_take_entry(&self.engine, &self.log_clock, &mut self.cx)
         {
             let generation = self.cx.engine_status.generation;
             let sequence = entry.proposal.sequence;
@@ -191,7 +191,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(target) = self.requests.prepare_reads(&self.cx) else {
             return;
         };
-        while let Some(event) = self.requests.next_local_read(target, &mut self.cx) {
+        while let Some(event) = self.requests.forward_or_take_read(target, &mut self.cx) {
             self.step(event);
         }
     }

@@ -301,7 +301,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.peers.records.own = address;
     }
 
-    /// Sets the functions that learn of each change of a request's [`Stage`].
+    /// Sets the functions that learn of each change of a request's stage.
     pub fn observe_stages(&mut self, proposals: StageObserver<P>, reads: StageObserver<R>) {
         self.requests.proposals.observer = proposals;
         self.requests.reads.observer = reads;

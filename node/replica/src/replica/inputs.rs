@@ -213,7 +213,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.apply.take_snapshot(ticket, is_member, &mut self.cx);
     }
 
-    /// Reports that the snapshot requested by [`ApplyWork::Snapshot`] is durable, or has failed.
+    /// Reports that the snapshot requested by [`ApplyWork::Snapshot`](crate::ApplyWork::Snapshot)
+    /// is durable, or has failed.
     pub fn snapshot_taken(&mut self, now: Time, mark: Result<SnapshotMark, String>) {
         self.cx.now = now;
         self.apply.end_snapshot(mark.is_ok(), &mut self.cx);

@@ -1,9 +1,9 @@
 //! [`Replica`]: a consensus engine and all engine-independent logic, as one synchronous state
 //! machine.
 //!
-//! Only the files of this directory implement `Replica`, and they only route. Each part owns its
-//! state, and its methods take the [`Context`] and the other parts that they need. No part steps
-//! the engine: a part returns its decision, and the replica passes the event to the engine.
+//! Only the files of this directory implement `Replica`. They route the inputs, and order the steps
+//! that involve several parts. The methods of a part take the [`Context`] and the other parts that
+//! they need. No part steps the engine: it returns its decision, and the replica passes that on.
 
 mod accessors;
 mod advance;

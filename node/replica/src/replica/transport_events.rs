@@ -331,15 +331,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         ) else {
             return;
         };
-        let is_full = self.log.disk_space.is_full();
-        let refusal = self
-            .members
-            .versions
-            .refuse_forwarded(from, &entry, effective, cx)
-            .or_else(|| self.frame_limit.refusal(&entry))
-            .or(is_full.then_some(ForwardRefusal::StorageFull));
-        if let Some(reason) = refusal {
+        let versions = &self.members.versions;
+        if let Some(reason) = versions.check_forwarded(from, &entry, effective, cx) {
             return refuse(entry.proposal, reason, cx);
+        }
+        if let Some(reason) = self.frame_limit.refusal(&entry) {
+            return refuse(entry.proposal, reason, cx);
+        }
+        if self.log.disk_space.is_full() {
+            return refuse(entry.proposal, ForwardRefusal::StorageFull, cx);
         }
         self.placement.count_writes(&entry);
         self.step(Event::Propose(with_log_time(entry, time)));
@@ -354,7 +354,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let entries = self.decode(from, attachment).unwrap_or_default();
         self.requests
-            .refuse_forwarded(from, entries, self.engine.membership(), &mut self.cx);
+            .refuse_unconsidered(from, entries, self.engine.membership(), &mut self.cx);
     }
 
     /// Decodes and verifies the entries of a message. Returns `None` if an entry is corrupt, so

@@ -24,7 +24,7 @@ impl<P, R> Requests<P, R> {
     /// Returns the next entry to propose to the local engine, or forwards the queued commands to
     /// the leader. Without a reachable leader they stay queued.
     #[inline]
-    pub(crate) fn next_local_entry<E: Engine>(
+    pub(crate) fn forward_or_take_entry<E: Engine>(
         &mut self,
         engine: &E,
         log_clock: &LogClock,
@@ -91,18 +91,20 @@ impl<P, R> Requests<P, R> {
             return None;
         }
         // Log time is unknown for a moment after startup. The sender retries.
-        // A removed member may not know yet that it was removed.
-        let time = log_clock
-            .log_time(cx.now)
-            .filter(|_| effective.contains(from));
-        if time.is_none() {
+        let Some(time) = log_clock.log_time(cx.now) else {
             refuse(proposal, ForwardRefusal::NotLeader, cx);
+            return None;
+        };
+        // A removed member may not know yet that it was removed.
+        if !effective.contains(from) {
+            refuse(proposal, ForwardRefusal::NotLeader, cx);
+            return None;
         }
-        time
+        Some(time)
     }
 
     /// Rejects the proposals in `entries` that this node has not considered before.
-    pub(crate) fn refuse_forwarded(
+    pub(crate) fn refuse_unconsidered(
         &mut self,
         from: NodeId,
         entries: Vec<Entry>,
@@ -147,7 +149,7 @@ impl<P, R> Requests<P, R> {
     /// Returns the event of the next read round for the local engine, or sends all rounds to the
     /// leader.
     #[inline]
-    pub(crate) fn next_local_read<M>(
+    pub(crate) fn forward_or_take_read<M>(
         &mut self,
         target: ReadTarget,
         cx: &mut Context,

@@ -179,7 +179,7 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Cancels this node's own transfers if only a leader may send, and this node does not lead.
+    /// Cancels the transfers that this node sends if only a leader may send, and this node does not lead.
     #[cold]
     pub(crate) fn cancel_unless_sender<E: Engine>(&mut self, cx: &Context) {
         // If the log may have holes, any member sends to any other member, and the leader itself

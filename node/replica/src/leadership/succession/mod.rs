@@ -67,7 +67,6 @@ pub(crate) struct Succession {
     /// The time at which a check first saw this member wait for a snapshot, or restore it.
     restoring_since: Option<Time>,
     reports: Reports,
-
     handovers: Handovers,
 }
 
