@@ -108,7 +108,7 @@ impl RefusalLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::captured_log::CapturedLog;
+    use quorate_test_base::captured_log::CapturedLog;
 
     #[test]
     fn explanation_of_port_is_logged() {

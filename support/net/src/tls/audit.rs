@@ -250,7 +250,7 @@ fn now() -> LogTime {
 #[cfg(test)]
 mod tests {
     use quorate_test_base::authority::Authority;
-    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, date_time_ymd};
+    use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
 
     use super::*;
 
