@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate::engine::Engine;
-use quorate_testkit::simulator::{DEGRADED_CASES, Report, Violation, absent, absent_when_degraded};
+use quorate_testkit::simulator::{
+    DEGRADED_CASES, Report, Violation, absent, missing_degraded_marks,
+};
 
 use crate::{Arguments, failure, page};
 
@@ -93,7 +95,7 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
 fn missing_events<E: Engine>(arguments: &Arguments, totals: &Mutex<Totals>) -> Vec<&'static str> {
     match totals.lock() {
         Ok(totals) if arguments.degraded && totals.seeds >= DEGRADED_CASES => {
-            absent_when_degraded(&totals.counts, E::CAPABILITIES)
+            missing_degraded_marks(&totals.counts, E::CAPABILITIES)
         }
         Ok(totals) if totals.seeds >= SEEDS_FOR_COVERAGE && arguments.without.is_empty() => {
             absent(&totals.counts, E::CAPABILITIES, totals.on_files > 0)

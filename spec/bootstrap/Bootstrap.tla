@@ -1,7 +1,7 @@
 ------------------------------ MODULE Bootstrap ------------------------------
 (* The initial members of a cluster exchange their store IDs and derive the   *)
 (* cluster ID, while any of them may restart on an empty disk. The code is in *)
-(* node/replica/src/members/.                                         *)
+(* node/replica/src/members/.                                                 *)
 (*                                                                            *)
 (* Assumptions                                                                *)
 (* - Store IDs and digests never collide. A store is the number of a node's   *)

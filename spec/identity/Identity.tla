@@ -3,7 +3,7 @@
 (* store, its replaced store, or a store of a former cluster of the same      *)
 (* name, such as a deleted group. The node is removed and added again, or     *)
 (* readmitted after a quarantine. The code is in                              *)
-(* node/replica/src/members/ and raft/src/change.rs.                  *)
+(* node/replica/src/members/ and raft/src/change.rs.                          *)
 (*                                                                            *)
 (* Assumptions                                                                *)
 (* - Store IDs and cluster IDs never collide, and all members have both.      *)

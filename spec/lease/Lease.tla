@@ -1,7 +1,7 @@
 -------------------------------- MODULE Lease --------------------------------
 (* The lease of a Raft leader whose group quiesces, with clock drift, host    *)
 (* heartbeats, restarts and a leadership transfer. The code is in raft/src/   *)
-(* and support/engine/src/election_timers.rs.                   *)
+(* and support/engine/src/election_timers.rs.                                 *)
 (*                                                                            *)
 (* Assumptions                                                                *)
 (* - Clocks never stop. The leader's clock misses at most 1 of any Timeout    *)

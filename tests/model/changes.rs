@@ -12,7 +12,10 @@ fn connected(voters: &[u64], learners: &[u64]) -> Cluster<Paxos> {
     let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
     let members = Membership::new(ids(voters), [], ids(learners)).expect("a few members");
     let mut cluster = Cluster::with_members(members, 1);
-    cluster.ids().into_iter().for_each(|id| cluster.fire(id));
+    cluster
+        .ids()
+        .into_iter()
+        .for_each(|id| cluster.fire_timer(id));
     cluster.settle();
     cluster
 }
@@ -37,7 +40,7 @@ fn with_lagging_members() -> Workbench<Paxos> {
     let mut cluster = connected(&[1, 2, 3], &[]);
     cluster.change(1, &[1], &[2, 3]);
     while cluster.commit(1) == 0 {
-        cluster.turn_where(|packet| packet.to != 3 || packet.entries.is_empty());
+        cluster.deliver_round_where(|packet| packet.to != 3 || packet.entries.is_empty());
     }
     cluster.propose(1);
     cluster.complete_writes(1);

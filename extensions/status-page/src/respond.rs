@@ -75,7 +75,7 @@ impl Responder {
         request: &Request<B>,
         from: Option<SocketAddr>,
     ) -> Response<Full<Bytes>> {
-        let may_read = match screen(request, from, &self.config, &self.authenticator) {
+        let may_read = match check_request(request, from, &self.config, &self.authenticator) {
             Ok(may_read) => may_read,
             Err(refusal) => return *refusal,
         };
@@ -197,7 +197,7 @@ impl Responder {
 
 /// Checks the host, the method and the password of a request. Returns whether the client may read
 /// more than health and readiness, or the refusal.
-pub(crate) fn screen<B>(
+pub(crate) fn check_request<B>(
     request: &Request<B>,
     from: Option<SocketAddr>,
     config: &StatusPageConfig,

@@ -14,7 +14,7 @@ use tokio::net::ToSocketAddrs;
 
 use crate::config::{MetricsText, StatusPageConfig};
 use crate::password::Authenticator;
-use crate::respond::{NOT_FOUND, TEXT, new_response, screen, unavailable};
+use crate::respond::{NOT_FOUND, TEXT, check_request, new_response, unavailable};
 use crate::server::{Handler, StatusPage};
 
 /// The page's Content Security Policy. The page has no script.
@@ -83,7 +83,7 @@ impl<F: Fn() -> String + Send + Sync + 'static> Handler for Waiting<F> {
         request: &Request<Incoming>,
         from: Option<SocketAddr>,
     ) -> Response<Full<Bytes>> {
-        let may_read = match screen(request, from, &self.config, &self.authenticator) {
+        let may_read = match check_request(request, from, &self.config, &self.authenticator) {
             Ok(may_read) => may_read,
             Err(refusal) => return *refusal,
         };

@@ -1,4 +1,5 @@
-//! [`HostShared`]: the state that a host's task shares with the drivers of its groups.
+//! [`HostShared`]: the state that the task of a [`Host`](crate::Host) shares with the drivers of
+//! its groups. Group 0 is the host's first group, which uses the transport as a plain node does.
 //!
 //! The lock order is the order of the fields. A mailbox's lock comes last.
 
@@ -36,7 +37,7 @@ pub(crate) struct HostShared {
     pub(crate) stopped: OnceLock<StopCause>,
     /// Notified when a group's mailbox is removed.
     pub(crate) departures: Notify,
-    /// The queues of incoming events, for each group and channel.
+    /// The queues of incoming events, for each group and each [`HostChannel`](crate::HostChannel).
     pub(crate) mailboxes: Mutex<Mailboxes>,
     pub(crate) peers: Mutex<Peers>,
     /// The frames that the host's task has not collected yet, for each worker's queue.
@@ -50,7 +51,8 @@ pub(crate) struct HostShared {
 pub(crate) struct Settings {
     pub(crate) node: NodeId,
     pub(crate) timing: Timing,
-    /// The groups' default `request_timeout`, for which arriving bytes replace host heartbeats.
+    /// The groups' default `request_timeout`. For at most this time, a peer from which bytes arrive
+    /// counts as alive without host heartbeats.
     pub(crate) request_timeout: Duration,
     /// Idle time after which a group quiesces. `None` if quiescence and host heartbeats are off.
     pub(crate) quiesce_after: Option<Duration>,
@@ -97,7 +99,7 @@ pub(crate) struct Peer {
     pub(crate) outbox: Outbox,
     /// Tracks the groups that are quiescent between the two hosts.
     pub(crate) link: Link,
-    /// Set once group 0 has removed the peer: the time since which no other group has used the
+    /// The time at which another group last used the peer. `None` until group 0 has removed the
     /// peer.
     pub(crate) unused_since: Option<Time>,
     /// Whether a group has sent to the peer since the last host heartbeat.

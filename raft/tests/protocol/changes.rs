@@ -101,7 +101,7 @@ fn change_before_first_commit_of_term_is_rejected() {
     cluster.crash(1);
     cluster.campaign(2);
     for _ in 0..4 {
-        cluster.turn_where(|packet| !is_append(packet));
+        cluster.deliver_round_where(|packet| !is_append(packet));
     }
     assert_eq!(cluster.role(2), Role::Leader);
     let early = cluster.change(2, &[2, 3, 4], &[]);
@@ -134,7 +134,7 @@ fn change_before_first_commit_of_term_is_rejected() {
 /// change without counting itself, transfers leadership, and sends nothing more.
 #[test]
 fn leader_removing_itself_transfers_and_never_leads_again() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let change = cluster.change(1, &[2, 3], &[]);
     let before: Vec<Time> = cluster
         .ids()
@@ -166,7 +166,7 @@ fn leader_removing_itself_transfers_and_never_leads_again() {
 /// A removed leader steps down even if its leadership transfer fails.
 #[test]
 fn removed_leader_with_failed_transfer_steps_down() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let change = cluster.change(1, &[2, 3], &[]);
     // All transfer requests are lost.
     for _ in 0..100 {
@@ -184,7 +184,7 @@ fn removed_leader_with_failed_transfer_steps_down() {
 /// with its old term or a higher term.
 #[test]
 fn removed_member_reconnecting_does_not_disrupt_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let change = cluster.change(1, &[1, 2], &[]);
     cluster.run_without(LONG, &[3]);
     assert!(cluster.is_completed(1, change));
@@ -216,7 +216,7 @@ fn removed_member_reconnecting_does_not_disrupt_leader() {
 /// index.
 #[test]
 fn member_readded_with_empty_disk_receives_whole_log() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_many(1, 5);
     cluster.crash(3);
     for learners in [&[][..], &[3]] {
@@ -236,7 +236,7 @@ fn member_readded_with_empty_disk_receives_whole_log() {
 /// A member that receives its own removal stops campaigning.
 #[test]
 fn removed_member_learns_of_removal_and_stops_campaigning() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let change = cluster.change(1, &[1, 2], &[]);
     cluster.run(LONG);
     assert!(cluster.is_completed(1, change));
@@ -252,7 +252,7 @@ fn removed_member_learns_of_removal_and_stops_campaigning() {
     assert_eq!(cluster.engine(3).deadline(), Time::MAX);
     cluster.drop_all();
     cluster.run(LONG);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert!(
         cluster.packets.iter().all(|packet| packet.to != 3),
         "node 3 is sent nothing more"
@@ -267,7 +267,7 @@ fn joint_membership_across_leaders_is_left_exactly_once() {
         let mut cluster = led_with_joining_nodes(3, 2);
         cluster.change(1, &[1, 4, 5], &[]);
         for _ in 0..stop_after {
-            cluster.turn();
+            cluster.deliver_round();
         }
         cluster.crash(1);
         cluster.drop_all();
@@ -300,10 +300,10 @@ fn member_removed_by_uncommitted_entry_can_be_elected() {
     let mut cluster = led_with_joining_nodes(3, 1);
     cluster.change(1, &[2, 4], &[]);
     while !cluster.engine(1).membership().is_joint() {
-        cluster.turn();
+        cluster.deliver_round();
     }
     while cluster.engine(1).membership().is_joint() {
-        cluster.turn();
+        cluster.deliver_round();
     }
     // The entry that ends the joint membership reaches only node 3, which it removes.
     cluster.settle_without(&[2, 4]);
@@ -440,7 +440,7 @@ fn learner_behind_compaction_catches_up_by_snapshot() {
 /// raft-rs#363: a pending read completes as soon as a smaller quorum suffices.
 #[test]
 fn pending_read_completes_when_quorum_shrinks() {
-    let mut cluster = Cluster::led(4);
+    let mut cluster = Cluster::with_leader(4);
     cluster.read(1, 1);
     cluster.drop_all();
     let change = cluster.change(1, &[1], &[]);
@@ -476,7 +476,7 @@ fn change_during_other_change_is_rejected() {
         (&[1, 2, 3][..], &[4][..], MembershipChange::ENDING),
         (&[1, 2], &[], MembershipChange::IN_PROGRESS),
     ] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.join(4);
         let first = cluster.change(1, voters, learners);
         let second = cluster.change(1, &[1, 3], &[]);
@@ -488,7 +488,7 @@ fn change_during_other_change_is_rejected() {
 
 #[test]
 fn removed_member_is_contacted_until_it_learns_or_times_out() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.change(1, &[1, 2], &[]);
     cluster.settle_without(&[3]);
     cluster.write_without(1, 1, &[3]);
@@ -508,9 +508,9 @@ fn removed_member_is_contacted_until_it_learns_or_times_out() {
 
 #[test]
 fn change_of_crashed_leader_is_reported_complete_by_successor() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let change = cluster.change(1, &[2, 3], &[]);
-    cluster.turn_where(is_append);
+    cluster.deliver_round_where(is_append);
     cluster.crash(1);
     cluster.elect(2);
     assert_eq!(cluster.outcomes(2, change), [Outcome::Completed]);

@@ -22,11 +22,11 @@ fn earlier_term_entry_commits_only_with_current_term_entry() {
     }
     start_with_log(&mut cluster, 5, 0, 3, &[1, 3]);
     // Node 1 leads again, in term 4, by the votes of 2, 3 and 4. Its own entry reaches no follower.
-    cluster.fire(1);
+    cluster.fire_timer(1);
     for _ in 0..2 {
-        cluster.turn_where(|packet| packet.to != 5);
+        cluster.deliver_round_where(|packet| packet.to != 5);
     }
-    cluster.turn_where(|packet| packet.to != 5 && !is_append(packet));
+    cluster.deliver_round_where(|packet| packet.to != 5 && !is_append(packet));
     cluster.deliver_only(|packet| packet.to == 1);
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Leader, 4));
     cluster.complete_writes(1);
@@ -67,7 +67,7 @@ fn earlier_term_entry_commits_only_with_current_term_entry() {
 /// MicroRaft e34e831 and others: the median of four is not a majority.
 #[test]
 fn commit_with_4_voters_needs_3() {
-    let mut cluster = Cluster::led(4);
+    let mut cluster = Cluster::with_leader(4);
     cluster.write_without(1, 1, &[3, 4]);
     assert_eq!(cluster.commit(1), 1);
     cluster.run_without(Duration::from_millis(300), &[4]);
@@ -167,7 +167,7 @@ fn acknowledgement_excludes_entries_that_were_not_sent() {
 /// own.
 #[test]
 fn commit_index_reaches_followers_before_next_heartbeat() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write(1);
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [2, 2, 2]);
 }
@@ -176,7 +176,7 @@ fn commit_index_reaches_followers_before_next_heartbeat() {
 /// appends nothing.
 #[test]
 fn append_conflicting_with_committed_entry_is_fatal() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let conflicting = Generation::new(9, NodeId(2));
     inject(
         &mut cluster,
@@ -200,7 +200,7 @@ fn append_conflicting_with_committed_entry_is_fatal() {
 
 #[test]
 fn leader_write_completing_quorum_commits_immediately() {
-    let mut cluster = Cluster::led(2);
+    let mut cluster = Cluster::with_leader(2);
     cluster.hung.insert(1);
     cluster.write(1);
     assert_eq!(cluster.commit(1), 1);

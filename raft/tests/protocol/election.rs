@@ -37,7 +37,7 @@ pub(crate) fn granted(cluster: &mut Cluster, from: u64) -> bool {
 #[test]
 fn sole_voter_is_elected_immediately() {
     let mut cluster = Cluster::new(1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert_eq!(
         cluster.member(1).now,
         Time(1_000_000_000),
@@ -95,9 +95,9 @@ fn longer_log_in_earlier_term_wins_election() {
 /// do not block each other.
 #[test]
 fn simultaneous_pre_candidates_elect_leader() {
-    let mut cluster = Cluster::led(3);
-    cluster.fire(2);
-    cluster.fire(3);
+    let mut cluster = Cluster::with_leader(3);
+    cluster.fire_timer(2);
+    cluster.fire_timer(3);
     cluster.run_without(Duration::from_secs(8), &[1]);
     assert!(matches!(cluster.leader(), Some(2 | 3)));
 }
@@ -106,7 +106,7 @@ fn simultaneous_pre_candidates_elect_leader() {
 /// timeout.
 #[test]
 fn rejected_vote_requests_do_not_reset_election_timer() {
-    let mut cluster = Cluster::led(5); // with three members, node 2 would campaign at once (see the next test)
+    let mut cluster = Cluster::with_leader(5); // with three members, node 2 would campaign at once (see the next test)
     cluster.write(1);
     cluster.crash(1);
     let deadline = cluster.engine(2).deadline();
@@ -118,7 +118,7 @@ fn rejected_vote_requests_do_not_reset_election_timer() {
     }
     cluster.drop_all();
     cluster.complete_writes(2);
-    cluster.fire(2);
+    cluster.fire_timer(2);
     (3..=5).for_each(|id| cluster.member_mut(id).now = cluster.member(2).now);
     cluster.settle();
     assert_eq!(cluster.role(2), Role::Leader);
@@ -129,11 +129,11 @@ fn rejected_vote_requests_do_not_reset_election_timer() {
 #[test]
 fn only_electable_follower_campaigns_after_peer_pre_vote() {
     for is_leader_silent in [false, true] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.write_without(1, 1, &[3]);
         cluster.crash(1);
         cluster.drop_all();
-        cluster.fire(3);
+        cluster.fire_timer(3);
         if is_leader_silent {
             cluster.member_mut(2).now = Time(cluster.engine(2).deadline().0 - 1);
         }
@@ -152,7 +152,7 @@ fn only_electable_follower_campaigns_after_peer_pre_vote() {
 /// redpanda#30817: a rejected append still resets the election timer.
 #[test]
 fn follower_rejecting_appends_does_not_campaign() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let append = append(100, Generation::new(1, NodeId(1)), 100);
     for _ in 0..20 {
         cluster.member_mut(3).now = Time(cluster.engine(3).deadline().0 - 1);
@@ -169,7 +169,7 @@ fn follower_rejecting_appends_does_not_campaign() {
 /// while the leader is live.
 #[test]
 fn unknown_node_with_high_term_does_not_disrupt_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     for to in 1..=3 {
         inject(&mut cluster, 9, to, 50, vote_request(true, 99, 49), &[]);
         inject(&mut cluster, 9, to, 50, vote_request(false, 99, 49), &[]);
@@ -210,7 +210,7 @@ fn unknown_node_with_high_term_does_not_disrupt_leader() {
 /// choosing a leader.
 #[test]
 fn second_leader_in_same_term_is_fatal_without_panic() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     for to in 1..=2 {
         assert_eq!(cluster.member(to).fatal, None);
         inject(&mut cluster, 3, to, 1, HEARTBEAT, &[]);
@@ -296,7 +296,7 @@ fn term_overflow_stops_engine() {
     let mut image = Image::default();
     image.write([hard_state(u64::MAX, None)].into_iter().collect());
     cluster.add(1, image);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert!(
         cluster
             .member(1)
@@ -317,7 +317,7 @@ fn term_overflow_stops_engine() {
 #[test]
 fn candidate_stepping_down_keeps_its_vote() {
     let mut cluster = Cluster::new(3);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.deliver_only(|packet| packet.from == 1);
     cluster.deliver_only(|packet| packet.to == 1);
     cluster.complete_writes(1);
@@ -333,7 +333,7 @@ fn candidate_stepping_down_keeps_its_vote() {
 #[test]
 fn duplicated_vote_counts_once() {
     let mut cluster = Cluster::new(5);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     for _ in 0..3 {
         inject(
             &mut cluster,
@@ -393,7 +393,7 @@ fn member_connected_late_campaigns_early() {
 /// leader.
 #[test]
 fn restarted_follower_does_not_disrupt_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let leader = cluster.leader().expect("a leader is elected");
     let term = cluster.round(leader);
     let follower = leader % 3 + 1;
@@ -421,7 +421,7 @@ fn failed_pre_vote_is_retried_after_new_timeout() {
 #[test]
 fn pre_vote_for_current_term_is_rejected_and_keeps_leader() {
     for last in [0, 1] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         inject(&mut cluster, 3, 2, 1, vote_request(true, last, last), &[]);
         let sent: Vec<_> = cluster
             .packets
@@ -444,7 +444,7 @@ fn pre_vote_for_current_term_is_rejected_and_keeps_leader() {
 
 #[test]
 fn follower_granting_pre_vote_does_not_compete() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.wait_long();
     inject(&mut cluster, 3, 2, 2, vote_request(true, 1, 1), &[]);
     assert_eq!(cluster.packets[0].message.body, granted_vote(true));
@@ -455,7 +455,7 @@ fn follower_granting_pre_vote_does_not_compete() {
 #[test]
 fn pre_candidate_asks_again_if_lagging_rival_has_not_granted() {
     for has_granted in [false, true] {
-        let mut cluster = Cluster::led(5);
+        let mut cluster = Cluster::with_leader(5);
         cluster.campaign(2);
         cluster.drop_all();
         if has_granted {
@@ -474,7 +474,7 @@ fn votes_and_pre_votes_do_not_count_for_each_other() {
     cluster.complete_writes(1);
     inject(&mut cluster, 2, 1, 2, granted_vote(true), &[]);
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Candidate, 1));
-    cluster.fire(1);
+    cluster.fire_timer(1);
     inject(&mut cluster, 2, 1, 1, granted_vote(false), &[]);
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Candidate, 1));
 }

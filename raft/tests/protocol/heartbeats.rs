@@ -27,9 +27,9 @@ fn write_for(cluster: &mut Cluster, time: Duration) {
 
 #[test]
 fn busy_leader_transfers_to_known_higher_priority_at_next_heartbeat() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     prefer_node_3(&mut cluster);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle();
     assert_eq!(cluster.leader(), Some(1));
     write_for(&mut cluster, timing().heartbeat);
@@ -39,7 +39,7 @@ fn busy_leader_transfers_to_known_higher_priority_at_next_heartbeat() {
 /// The restart of a replica on a running host causes no new connection, and may lose no append.
 #[test]
 fn busy_leader_learns_new_priority_within_election_timeout() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     prefer_node_3(&mut cluster);
     write_for(
         &mut cluster,

@@ -53,9 +53,9 @@ fn leader_before_first_commit_has_no_lease() {
     for id in 2..=3 {
         cluster.advance(id, 2 * timing().election_timeout_max);
     }
-    cluster.fire(2);
+    cluster.fire_timer(2);
     for _ in 0..6 {
-        cluster.turn_where(|packet| {
+        cluster.deliver_round_where(|packet| {
             let acknowledges = matches!(packet.message.body, Body::Accepted { .. });
             packet.to != 1 && packet.from != 1 && !acknowledges
         });
@@ -182,7 +182,7 @@ fn restarted_sole_voter_waits_for_removed_leaders_lease() {
     cluster.run(timing().heartbeat * 2);
     cluster.change(1, &[2], &[]);
     while cluster.voters(1) != [2] || cluster.engine(1).membership().is_joint() {
-        cluster.turn();
+        cluster.deliver_round();
     }
     cluster.deliver_only(|packet| packet.to == 2);
     cluster.complete_writes(2);

@@ -89,17 +89,17 @@ fn candidate_counts_votes_by_uncommitted_membership() {
     cluster.add(1, log_with(&joint, 1, &voters(1..=3)));
     cluster.add(4, Image::default());
     cluster.add(5, Image::default());
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle_without(&[3, 4, 5]);
     assert_eq!(
         cluster.role(1),
         Role::Candidate,
         "two of three is not three of five"
     );
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle_without(&[2, 3, 5]);
     assert_eq!(cluster.role(1), Role::Candidate);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle_without(&[3, 5]);
     assert_eq!(cluster.role(1), Role::Leader);
 }
@@ -110,12 +110,13 @@ fn joint_membership_needs_both_majorities_to_elect_and_commit() {
     let joint =
         Membership::new(nodes([1, 4, 5]), nodes([1, 2, 3]), []).expect("the membership is valid");
     let mut cluster = Cluster::with_members(joint, 1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle_without(&[4, 5]);
     assert_eq!(cluster.role(1), Role::Candidate);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     for _ in 0..4 {
-        cluster.turn_where(|packet| !is_append(packet) && packet.to != 3 && packet.to != 5);
+        cluster
+            .deliver_round_where(|packet| !is_append(packet) && packet.to != 3 && packet.to != 5);
     }
     assert_eq!(cluster.role(1), Role::Leader);
     cluster.settle_without(&[2, 3]);
@@ -161,12 +162,12 @@ fn member_with_unapplied_membership_does_not_campaign() {
     );
     cluster.complete_writes(2);
     cluster.drop_all();
-    cluster.fire(2);
+    cluster.fire_timer(2);
     assert!(cluster.packets.is_empty());
     assert_eq!(cluster.role(2), Role::Follower);
     cluster.applying = true;
     cluster.apply(2);
-    cluster.fire(2);
+    cluster.fire_timer(2);
     assert_eq!(cluster.role(2), Role::Candidate);
 }
 

@@ -64,7 +64,7 @@ fn vote_and_term_survive_crash_together() {
 #[test]
 fn vote_request_is_not_sent_before_own_vote_is_durable() {
     let mut cluster = Cluster::new(3);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.deliver_only(|packet| packet.from == 1);
     cluster.deliver_only(|packet| packet.to == 1);
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Candidate, 1));
@@ -78,7 +78,7 @@ fn vote_request_is_not_sent_before_own_vote_is_durable() {
     );
 
     let mut cluster = Cluster::new(1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert_eq!(cluster.role(1), Role::Candidate);
     cluster.complete_writes(1);
     assert_eq!(cluster.role(1), Role::Leader);
@@ -88,7 +88,7 @@ fn vote_request_is_not_sent_before_own_vote_is_durable() {
 #[test]
 fn term_started_by_timeout_survives_restart() {
     let mut cluster = Cluster::new(3);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.deliver_only(|_| true);
     cluster.deliver_only(|_| true);
     cluster.complete_writes(1);
@@ -101,7 +101,7 @@ fn term_started_by_timeout_survives_restart() {
 /// once the entry is durable.
 #[test]
 fn entries_are_acknowledged_only_when_durable() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     cluster.deliver_only(is_append);
     assert_eq!(cluster.last(2), 2);
@@ -121,7 +121,7 @@ fn entries_are_acknowledged_only_when_durable() {
 /// acknowledged entries may be replaced.
 #[test]
 fn pending_acknowledgement_is_dropped_on_term_change() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     cluster.deliver_only(is_append);
     inject(&mut cluster, 3, 2, 2, HEARTBEAT, &[]);
@@ -133,11 +133,11 @@ fn pending_acknowledgement_is_dropped_on_term_change() {
 /// etcd#14370: a leader counts itself only up to its durable index, even if it is the only voter.
 #[test]
 fn sole_voter_commits_only_durable_entries() {
-    let mut cluster = Cluster::led(1);
+    let mut cluster = Cluster::with_leader(1);
     let proposal = cluster.propose(1);
     assert_eq!(cluster.commit(1), 1);
     cluster.restart(1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle();
     let lost = cluster
         .committed
@@ -152,11 +152,11 @@ fn sole_voter_commits_only_durable_entries() {
 /// Thesis, section 10.2.1: the followers alone can form the quorum.
 #[test]
 fn follower_quorum_commits_before_leader_write() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.hung.insert(1);
     cluster.write(1);
     assert_eq!(cluster.commit(1), 2);
-    let mut pair = Cluster::led(2);
+    let mut pair = Cluster::with_leader(2);
     pair.hung.insert(1);
     pair.write(1);
     assert_eq!(pair.commit(1), 1, "one of two voters is not a quorum");
@@ -215,7 +215,7 @@ fn watermark_beyond_log_is_capped_on_recovery() {
 /// entries.
 #[test]
 fn restart_recovers_recent_commit_index() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_many(1, 200);
     for id in 1..=3 {
         cluster.restart(id);
@@ -231,7 +231,7 @@ fn restart_recovers_recent_commit_index() {
 /// replaces it must not complete it.
 #[test]
 fn overwritten_proposal_is_aborted() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let proposal = cluster.propose(1);
     let generation = Generation::new(1, NodeId(1));
     assert_eq!(
@@ -239,7 +239,7 @@ fn overwritten_proposal_is_aborted() {
         [(proposal, Outcome::Accepted(generation))]
     );
     cluster.drop_all();
-    cluster.fire(2);
+    cluster.fire_timer(2);
     cluster.member_mut(3).now = cluster.member(2).now;
     cluster.settle_without(&[1]);
     assert_eq!(cluster.role(2), Role::Leader);
@@ -321,7 +321,7 @@ fn step_with_equal_inputs_gives_equal_effects() {
         raft.hash(&mut hasher);
         hasher.finish()
     };
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let before = cluster.engine(1).clone();
     let entry = cluster.entry(1);
     let run = |later: u64| {

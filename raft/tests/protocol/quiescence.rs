@@ -29,9 +29,9 @@ fn member_without_leader_does_not_quiesce() {
 
 #[test]
 fn member_with_uncommitted_entry_does_not_quiesce() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
-    cluster.turn_where(is_append);
+    cluster.deliver_round_where(is_append);
     assert_eq!(may_quiesce(&cluster), [false; 3]);
     cluster.settle();
     assert_eq!(may_quiesce(&cluster), [true; 3]);
@@ -39,7 +39,7 @@ fn member_with_uncommitted_entry_does_not_quiesce() {
 
 #[test]
 fn leader_with_pending_write_does_not_quiesce() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.hung.insert(1);
     cluster.write(1);
     assert_eq!(may_quiesce(&cluster), [false, true, true]);
@@ -47,15 +47,15 @@ fn leader_with_pending_write_does_not_quiesce() {
 
 #[test]
 fn leader_with_pending_request_does_not_quiesce() {
-    let mut reading = Cluster::led(3);
+    let mut reading = Cluster::with_leader(3);
     reading.read(1, 1);
     assert!(!reading.engine(1).may_quiesce());
 
-    let mut transferring = Cluster::led(3);
+    let mut transferring = Cluster::with_leader(3);
     transferring.transfer(1, Some(2));
     assert!(!transferring.engine(1).may_quiesce());
 
-    let mut changing = Cluster::led(3);
+    let mut changing = Cluster::with_leader(3);
     changing.change(1, &[1, 2, 3, 4], &[]);
     changing.run_without(timing().election_timeout_max, &[4]);
     assert_eq!(may_quiesce(&changing), [false, true, true]);
@@ -63,7 +63,7 @@ fn leader_with_pending_request_does_not_quiesce() {
 
 #[test]
 fn lagging_member_prevents_quiescence_until_it_is_unresponsive() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.crash(3);
     cluster.write(1);
     assert!(!cluster.engine(1).may_quiesce());
@@ -73,9 +73,9 @@ fn lagging_member_prevents_quiescence_until_it_is_unresponsive() {
 
 #[test]
 fn heartbeat_on_request_equals_periodic_heartbeat() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let heartbeat = cluster.engine(1).heartbeat(NodeId(2));
-    cluster.fire(1);
+    cluster.fire_timer(1);
     let sent = cluster.take(|packet| packet.to == 2);
     assert_eq!(heartbeat, Some(sent[0].message));
     assert_eq!(cluster.engine(3).heartbeat(NodeId(2)), None);
@@ -83,7 +83,7 @@ fn heartbeat_on_request_equals_periodic_heartbeat() {
 
 #[test]
 fn host_heartbeat_delays_election_only_if_from_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let deadline = cluster.engine(2).deadline();
     cluster.wait_long();
     host_heartbeat(&mut cluster, 3, 2);
@@ -96,7 +96,7 @@ fn host_heartbeat_delays_election_only_if_from_leader() {
 #[test]
 fn host_heartbeat_counts_for_quorum_only_if_member_is_up_to_date() {
     for (from, role) in [(2, Role::Leader), (3, Role::Follower)] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.write_without(1, 1, &[3]);
         cluster.wait_long();
         host_heartbeat(&mut cluster, from, 1);
@@ -108,7 +108,7 @@ fn host_heartbeat_counts_for_quorum_only_if_member_is_up_to_date() {
 /// A host outlives its replicas.
 #[test]
 fn host_heartbeat_alone_leaves_reachability_unknown() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.wait_long();
     host_heartbeat(&mut cluster, 2, 1);
     assert_eq!(cluster.engine(1).is_reachable(NodeId(2)), None);
@@ -118,7 +118,7 @@ fn host_heartbeat_alone_leaves_reachability_unknown() {
 /// The learner has the whole log, and the new voters are a quorum without it.
 #[test]
 fn host_heartbeat_alone_does_not_get_learner_promoted() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.change(1, &[1, 2], &[3]);
     cluster.settle();
     cluster.run_without(timing().election_timeout_max, &[3]);

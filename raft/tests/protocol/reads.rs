@@ -15,7 +15,7 @@ fn is_heartbeat_response(packet: &Packet) -> bool {
 
 #[test]
 fn read_completes_after_1_round_without_disk() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.hung.extend([1, 2, 3]);
     cluster.read(1, 1);
     assert_eq!(cluster.answer(1, 1), None);
@@ -28,12 +28,12 @@ fn read_completes_after_1_round_without_disk() {
 /// and they cover its earlier commits.
 #[test]
 fn sole_voter_serves_reads_before_and_after_restart() {
-    let mut cluster = Cluster::led(1);
+    let mut cluster = Cluster::with_leader(1);
     cluster.write(1);
     cluster.read(1, 1);
     assert_eq!(cluster.answer(1, 1), Some(Ok(2)));
     cluster.restart(1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.complete_write(1);
     cluster.read(1, 2);
     assert_eq!(
@@ -48,7 +48,7 @@ fn sole_voter_serves_reads_before_and_after_restart() {
 /// etcd-io/raft#397, etcd#20418: responses to earlier messages do not confirm a later read.
 #[test]
 fn stale_heartbeat_responses_do_not_confirm_later_read() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.read(1, 1);
     cluster.deliver_only(is_heartbeat);
     let responses = cluster.take(is_heartbeat_response);
@@ -77,10 +77,10 @@ fn stale_heartbeat_responses_do_not_confirm_later_read() {
 /// too.
 #[test]
 fn read_with_lost_round_completes_after_next_heartbeat() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.read(1, 1);
     cluster.drop_all();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle();
     assert_eq!(cluster.answer(1, 1), Some(Ok(1)));
     cluster.read(1, 2);
@@ -91,18 +91,18 @@ fn read_with_lost_round_completes_after_next_heartbeat() {
 
 #[test]
 fn deposed_leader_rejects_pending_reads() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.read(1, 1);
     cluster.drop_all();
     cluster.elect_without(2, &[1]);
-    cluster.fire(2);
+    cluster.fire_timer(2);
     cluster.settle();
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));
 }
 
 #[test]
 fn read_with_entries_in_flight_starts_own_round() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     cluster.read(1, 1);
     cluster.deliver_only(is_heartbeat);

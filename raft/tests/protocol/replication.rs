@@ -38,7 +38,7 @@ fn is_rejection(packet: &Packet) -> bool {
 
 #[test]
 fn proposal_is_accepted_only_by_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let proposal = cluster.propose(2);
     assert_eq!(
         cluster.member(2).proposals,
@@ -119,7 +119,7 @@ fn heartbeats_bypass_full_window_and_disk_reads() {
             .iter()
             .all(|packet| packet.message.lane() == Lane::Data)
     );
-    cluster.fire(1);
+    cluster.fire_timer(1);
     let heartbeats = cluster.take(is_heartbeat);
     assert_eq!(heartbeats.len(), 2, "the window is full");
     assert!(
@@ -130,7 +130,7 @@ fn heartbeats_bypass_full_window_and_disk_reads() {
     cluster.slow_readers.insert(1);
     cluster.step(1, Event::Unreachable(NodeId(2)));
     cluster.step(1, Event::Connected(NodeId(2)));
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert!(
         !cluster.take(is_heartbeat).is_empty(),
         "entries are being read from disk"
@@ -141,7 +141,7 @@ fn heartbeats_bypass_full_window_and_disk_reads() {
 /// request at a time.
 #[test]
 fn uncached_entries_are_sent_once_loaded() {
-    let mut cluster = Cluster::led(2);
+    let mut cluster = Cluster::with_leader(2);
     cluster.slow_readers.insert(1);
     cluster.propose_many(1, 5);
     assert!(cluster.packets.is_empty());
@@ -180,11 +180,11 @@ fn conflicting_suffix_costs_1_rejection_per_term() {
     start_with_log(&mut cluster, 2, 0, 6, &long);
     start_with_log(&mut cluster, 3, 0, 6, &conflicting);
     cluster.member_mut(2).now = cluster.engine(1).deadline();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     let mut rejections = 0;
     while !cluster.packets.is_empty() {
         rejections += cluster
-            .turn()
+            .deliver_round()
             .iter()
             .filter(|packet| is_rejection(packet))
             .count();
@@ -196,7 +196,7 @@ fn conflicting_suffix_costs_1_rejection_per_term() {
 /// A delayed append must not truncate the entries of newer appends.
 #[test]
 fn duplicated_or_delayed_append_truncates_nothing() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose_many(1, 3);
     let frames = cluster.take(|packet| packet.to == 2 && is_append(packet));
     frames.iter().for_each(|packet| cluster.deliver(packet));
@@ -214,7 +214,7 @@ fn duplicated_or_delayed_append_truncates_nothing() {
 /// hashicorp/raft#695: a heartbeat between any two steps of replication does not affect the logs.
 #[test]
 fn interleaved_heartbeats_do_not_affect_replication() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let generation = Generation::new(1, NodeId(1));
     for _ in 0..5 {
         cluster.propose(1);
@@ -236,7 +236,7 @@ fn interleaved_heartbeats_do_not_affect_replication() {
             }
             cluster.complete_all_writes();
         }
-        cluster.fire(1);
+        cluster.fire_timer(1);
     }
     cluster.settle();
     assert_eq!([1, 2, 3].map(|id| cluster.commit(id)), [6, 6, 6]);
@@ -282,7 +282,7 @@ fn malformed_append_is_dropped() {
 /// acknowledgement does not confirm a read either.
 #[test]
 fn responses_from_earlier_term_are_ignored() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose_many(1, 3);
     cluster.read(1, 1);
     cluster.deliver_only(|packet| packet.to == 2);
@@ -315,7 +315,7 @@ fn responses_from_earlier_term_are_ignored() {
 /// A duplicated rejection refers to an earlier append, and must not trigger another retry.
 #[test]
 fn duplicated_rejection_triggers_1_retry() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose_many(1, 3);
     cluster
         .take(|packet| packet.to == 3 && is_append(packet) && packet.entries[0].index <= Index(2));
@@ -334,7 +334,7 @@ fn duplicated_rejection_triggers_1_retry() {
 /// The leader ignores responses that no correct peer sends.
 #[test]
 fn invalid_responses_are_ignored() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     let max = Index(u64::MAX);
     let round = ReadRound(u64::MAX);
@@ -381,7 +381,7 @@ fn invalid_responses_are_ignored() {
 /// rejects the pending requests.
 #[test]
 fn leader_partitioned_steps_down_in_same_term() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     cluster.read(1, 1);
     cluster.run_without(
@@ -429,7 +429,7 @@ fn follower_behind_compacted_log_costs_1_rejection() {
     start_with_log(&mut cluster, 2, 0, 1, &[1; 5]);
     cluster.campaign(1);
     let rejections = (0..12)
-        .flat_map(|_| cluster.turn())
+        .flat_map(|_| cluster.deliver_round())
         .filter(is_rejection)
         .count();
     assert_eq!(rejections, 1);
@@ -453,7 +453,7 @@ fn backlog_of_several_frames_is_pipelined() {
 
 #[test]
 fn unreachable_peer_gets_no_entries_until_it_responds() {
-    let mut cluster = Cluster::led(2);
+    let mut cluster = Cluster::with_leader(2);
     cluster.step(1, Event::Unreachable(NodeId(2)));
     cluster.propose(1);
     assert!(cluster.packets.is_empty());
@@ -463,10 +463,10 @@ fn unreachable_peer_gets_no_entries_until_it_responds() {
 
 #[test]
 fn duplicated_acknowledgement_does_not_delay_retransmission() {
-    let mut cluster = Cluster::led(2);
+    let mut cluster = Cluster::with_leader(2);
     cluster.propose(1);
     cluster.drop_all();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     inject(&mut cluster, 2, 1, 1, accepted(1), &[]);
     cluster.settle();
     assert_eq!(cluster.commit(1), 2);
@@ -474,7 +474,7 @@ fn duplicated_acknowledgement_does_not_delay_retransmission() {
 
 #[test]
 fn delayed_rejection_of_acknowledged_entry_is_ignored() {
-    let mut cluster = Cluster::led(2);
+    let mut cluster = Cluster::with_leader(2);
     cluster.propose(1);
     cluster.drop_all();
     let rejected = Body::Rejected {

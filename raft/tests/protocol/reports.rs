@@ -47,7 +47,7 @@ fn configured_priority_is_reported() {
 #[test]
 fn transmission_of_leader_delays_election_until_silence_limit() {
     for (silence_max, is_contact) in SILENCE_LIMITS {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         let deadline = cluster.engine(2).deadline();
         cluster.advance(2, SILENCE);
         transmit(&mut cluster, 3, 2, silence_max);
@@ -69,7 +69,7 @@ fn transmission_of_leader_delays_election_until_silence_limit() {
 #[test]
 fn transmission_of_follower_counts_for_quorum_until_silence_limit() {
     for (silence_max, is_contact) in SILENCE_LIMITS {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.advance(1, SILENCE);
         transmit(&mut cluster, 2, 1, silence_max);
         cluster.advance(1, SILENCE);
@@ -80,7 +80,7 @@ fn transmission_of_follower_counts_for_quorum_until_silence_limit() {
 
 #[test]
 fn leader_reported_down_is_replaced_without_election_timeout() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let now = cluster.member(2).now;
     let deadline = cluster.engine(2).deadline();
     engine_mut(&mut cluster, 2).record_down(now, NodeId(3));
@@ -100,7 +100,7 @@ fn leader_reported_down_is_replaced_without_election_timeout() {
 
 #[test]
 fn learner_is_promoted_only_after_its_state_machine_catches_up() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.join(4);
     engine_mut(&mut cluster, 1).record_applied(NodeId(4), Index::ZERO);
     let change = cluster.change(1, &[1, 2, 3, 4], &[]);
@@ -114,7 +114,7 @@ fn learner_is_promoted_only_after_its_state_machine_catches_up() {
 #[test]
 fn transfer_without_target_avoids_impaired_voter() {
     for (impaired, other) in [(2, 3), (3, 2)] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         engine_mut(&mut cluster, 1).record_impairment(NodeId(impaired), 1);
         cluster.transfer(1, None);
         cluster.settle();

@@ -14,7 +14,7 @@ use crate::packets::{accepted, append, inject};
 /// Returns a cluster in which node 3 missed `writes` writes that the leader, node 1, has compacted.
 /// The leader has requested a snapshot.
 fn with_follower_behind_snapshot(writes: usize) -> Cluster {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.crash(3);
     cluster.write_many(1, writes);
     cluster.snapshot(1, 0);
@@ -27,7 +27,7 @@ fn with_follower_behind_snapshot(writes: usize) -> Cluster {
 
 #[test]
 fn new_connection_starts_snapshot_only_after_response() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.crash(3);
     cluster.step(1, Event::Unreachable(NodeId(3)));
     cluster.write(1);
@@ -94,7 +94,7 @@ fn delayed_snapshot_keeps_later_entries() {
 /// the snapshot's mark.
 #[test]
 fn fully_compacted_log_continues_after_restart() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_many(1, 4);
     for id in 1..=3 {
         cluster.snapshot(id, 0);
@@ -157,7 +157,7 @@ fn failed_snapshot_is_retried_after_peer_responds() {
 /// raft-rs#417: of two snapshots in flight, the older snapshot and its report arrive last.
 #[test]
 fn older_snapshot_after_newer_snapshot_is_ignored() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.crash(3);
     cluster.write_many(1, 3);
     cluster.snapshot(1, 0);
@@ -241,7 +241,7 @@ fn snapshot_is_not_acknowledged_before_mark_is_durable() {
 /// probing must not fall back to the first entry.
 #[test]
 fn briefly_unreachable_old_leader_needs_no_snapshot() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_many(1, 50);
     cluster.crash(1);
     cluster.elect_without(2, &[1]);
@@ -259,7 +259,7 @@ fn briefly_unreachable_old_leader_needs_no_snapshot() {
 
 #[test]
 fn snapshot_at_commit_index_is_not_installed() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.snapshot(1, 0);
     cluster.carry_snapshot(1, 3);
     assert_eq!(cluster.member(3).restored, None);
@@ -267,7 +267,7 @@ fn snapshot_at_commit_index_is_not_installed() {
 
 #[test]
 fn snapshot_is_acknowledged_only_to_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     for (from, acknowledgements) in [(2, 0), (1, 1)] {
         cluster.snapshot(from, 0);
         cluster.carry_snapshot(from, 3);
@@ -289,7 +289,7 @@ fn wait_for_snapshot_ends_with_acknowledgement_that_covers_it() {
 
 #[test]
 fn repeated_snapshot_writes_nothing() {
-    let mut cluster = Cluster::led(1);
+    let mut cluster = Cluster::with_leader(1);
     cluster.snapshot(1, 0);
     assert!(cluster.complete_writes(1));
     cluster.snapshot(1, 0);

@@ -14,7 +14,7 @@ fn meet(cluster: &mut Cluster, member: u64, store: u128) -> Option<StoreId> {
 
 #[test]
 fn first_store_of_member_is_recorded_and_never_replaced() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     assert_eq!(meet(&mut cluster, 2, 7), Some(StoreId(7)));
     assert_eq!(
         cluster.progress(1, 2).matched,
@@ -29,7 +29,7 @@ fn first_store_of_member_is_recorded_and_never_replaced() {
 /// No log may hold two uncommitted memberships.
 #[test]
 fn uncommitted_store_delays_other_stores_changes_and_transfers() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     meet(&mut cluster, 2, 7);
     assert_eq!(meet(&mut cluster, 3, 8), None);
     let change = cluster.change(1, &[1, 2], &[]);
@@ -48,7 +48,7 @@ fn uncommitted_store_delays_other_stores_changes_and_transfers() {
 
 #[test]
 fn store_is_not_recorded_during_transfer() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.transfer(1, Some(2));
     assert_eq!(meet(&mut cluster, 3, 7), None);
 }
@@ -58,7 +58,7 @@ fn store_is_not_recorded_before_first_commit_of_term() {
     let mut cluster = Cluster::new(3);
     cluster.campaign(1);
     while cluster.role(1) != Role::Leader {
-        assert!(!cluster.turn().is_empty(), "the election proceeds");
+        assert!(!cluster.deliver_round().is_empty(), "the election proceeds");
     }
     assert_eq!(meet(&mut cluster, 2, 7), None);
     cluster.write(1);

@@ -15,7 +15,7 @@ use crate::packets::{inject, is_timeout_now, is_vote_request};
 /// changes never overlap.
 #[test]
 fn transfer_and_membership_change_exclude_each_other() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let change = cluster.change(1, &[1, 2], &[]);
     let refused = cluster.transfer(1, Some(3));
     assert!(
@@ -45,7 +45,7 @@ fn transfer_and_membership_change_exclude_each_other() {
 /// ignored.
 #[test]
 fn delayed_timeout_now_is_ignored_only_in_later_term() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.transfer(1, Some(2));
     let timeout_nows = cluster.take(is_timeout_now);
     cluster.drop_all();
@@ -70,10 +70,10 @@ fn delayed_timeout_now_is_ignored_only_in_later_term() {
 /// A target with a stalled disk cannot persist its vote, so another member is elected.
 #[test]
 fn transfer_to_member_with_stalled_disk_fails() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.hung.insert(2);
     let transfer = cluster.transfer(1, Some(2));
-    let delivered: Vec<_> = (0..4).flat_map(|_| cluster.turn()).collect();
+    let delivered: Vec<_> = (0..4).flat_map(|_| cluster.deliver_round()).collect();
     assert!(delivered.iter().any(is_timeout_now));
     assert!(
         !delivered.iter().any(is_vote_request),
@@ -113,7 +113,7 @@ fn highest_priority_voter_becomes_leader() {
 
 #[test]
 fn timeout_now_to_learner_is_ignored() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.change(1, &[1, 2], &[3]);
     cluster.run(timing().heartbeat * 4);
     inject(&mut cluster, 1, 3, 1, Body::TimeoutNow, &[]);
@@ -122,17 +122,17 @@ fn timeout_now_to_learner_is_ignored() {
 
 #[test]
 fn transfer_timing_out_between_heartbeats_keeps_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let elected = cluster.member(1).now;
     cluster.crash(2);
     cluster.advance(1, timing().heartbeat / 2);
     let transfer = cluster.transfer(1, Some(2));
     for _ in 0..10 {
-        cluster.fire(1);
+        cluster.fire_timer(1);
         cluster.settle();
     }
     assert_eq!(cluster.outcomes(1, transfer).len(), 1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert_eq!(
         cluster.outcomes(1, transfer)[1..],
         [Outcome::Refused(TransferRequest::NOT_TAKEN)]
@@ -162,7 +162,7 @@ fn failed_transfer_by_priority_is_retried_after_backoff() {
     cluster.elect(1);
     let mut sent_at = Vec::new();
     for _ in 0..120 {
-        cluster.fire(1);
+        cluster.fire_timer(1);
         if !cluster.take(is_timeout_now).is_empty() {
             sent_at.push(cluster.member(1).now);
         }
@@ -189,7 +189,7 @@ fn transfer_by_priority_waits_for_first_commit_of_term() {
     let mut cluster = preferring_node_2(5);
     cluster.campaign(1);
     while cluster.role(1) != Role::Leader {
-        assert!(!cluster.turn().is_empty(), "the election proceeds");
+        assert!(!cluster.deliver_round().is_empty(), "the election proceeds");
     }
     cluster.run_without(timing().heartbeat * 3, &[3, 4, 5]);
     assert_eq!((cluster.leader(), cluster.commit(1)), (Some(1), 0));

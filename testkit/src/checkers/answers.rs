@@ -7,7 +7,7 @@ use crate::cluster::{History, Ledger, OperationResult as Outcome};
 pub(super) const NAME: &str = "answers";
 
 /// Checks the whole history against the final state. All nodes have that state at the end of a run.
-pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
+pub(super) fn check_at_end(history: &History, ledger: &Ledger) -> Checked {
     require(
         ledger.doubled.is_empty(),
         "no command is applied twice",

@@ -25,7 +25,7 @@ impl Digests {
 }
 
 /// Checks that the final state contains the initial state that a member was given.
-pub(super) fn ended(initial_state: &Ledger, final_state: &Ledger) -> Checked {
+pub(super) fn check_at_end(initial_state: &Ledger, final_state: &Ledger) -> Checked {
     require(
         final_state.continues(initial_state),
         "the initial state is kept",

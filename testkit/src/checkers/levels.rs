@@ -15,7 +15,7 @@ use crate::cluster::{
 
 pub(super) const NAME: &str = "levels";
 
-pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
+pub(super) fn check_at_end(history: &History, ledger: &Ledger) -> Checked {
     let order = CommandOrder::of(ledger);
     let acknowledged = AcknowledgedWrites::of(history);
     for (op, operation) in history.operations() {

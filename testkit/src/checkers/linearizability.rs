@@ -10,7 +10,7 @@ use crate::linearizability::{Call, check};
 
 pub(super) const NAME: &str = "linearizability";
 
-pub(super) fn ended(history: &History) -> Checked {
+pub(super) fn check_at_end(history: &History) -> Checked {
     check_by_position(history)?;
     check_by_value(history)
 }
@@ -19,7 +19,7 @@ pub(super) fn ended(history: &History) -> Checked {
 /// even ranks between them.
 fn rank(operation: &Operation) -> Option<u64> {
     match operation.result {
-        Outcome::Wrote((_, _, before)) => Some(2 * before + 1),
+        Outcome::Wrote((_, _, writes_before)) => Some(2 * writes_before + 1),
         Outcome::Read { seen, .. } if operation.kind.is_linearizable_read() => Some(2 * seen),
         _ => None,
     }
@@ -39,12 +39,13 @@ fn check_by_position(history: &History) -> Checked {
     invocations.sort_unstable();
     responses.sort_unstable();
     let mut responses = responses.into_iter().peekable();
-    let mut newest = (0, 0);
+    // The highest rank of an operation that has been answered, and that operation.
+    let mut highest_answered = (0, 0);
     for (invoked, rank, op) in invocations {
         while let Some((_, before, earlier)) = responses.next_if(|(time, _, _)| *time < invoked) {
-            newest = newest.max((before, earlier));
+            highest_answered = highest_answered.max((before, earlier));
         }
-        let (before, earlier) = newest;
+        let (before, earlier) = highest_answered;
         require(rank >= before, "linearizable", || {
             format!("operation {op} is at {rank}, though {earlier} at {before} was answered before")
         })?;

@@ -206,7 +206,7 @@ impl Memberships {
     }
 
     /// Checks that every acknowledged membership change is committed.
-    pub(super) fn ended(&self, admin_requests: &AdminRequests) -> Checked {
+    pub(super) fn check_at_end(&self, admin_requests: &AdminRequests) -> Checked {
         for record in admin_requests
             .iter()
             .filter(|record| record.end == Some(Ok(())))

@@ -294,7 +294,7 @@ impl<E: Engine> Checkers<E> {
     }
 
     /// Checks the whole history at the end of a run, after the replicas have converged.
-    pub(crate) fn ended(
+    pub(crate) fn check_at_end(
         &self,
         history: &History,
         session_requests: &SessionRequests,
@@ -318,28 +318,28 @@ impl<E: Engine> Checkers<E> {
         *checks += 3 * history.operations().count() as u64;
         if self.enabled.has(sessions::NAME) {
             *checks += session_requests.requests().count() as u64;
-            sessions::ended(session_requests, ledger)?;
+            sessions::check_at_end(session_requests, ledger)?;
         }
         if self.enabled.has(memberships::NAME) {
             *checks += admin_requests.iter().count() as u64;
-            self.memberships.ended(admin_requests)?;
+            self.memberships.check_at_end(admin_requests)?;
         }
         if self.enabled.has(digests::NAME) {
             members
                 .iter()
-                .try_for_each(|member| digests::ended(&member.initial_state, ledger))?;
+                .try_for_each(|member| digests::check_at_end(&member.initial_state, ledger))?;
         }
         if self.enabled.has(levels::NAME) {
-            levels::ended(history, ledger)?;
+            levels::check_at_end(history, ledger)?;
         }
         if self.enabled.has(answers::NAME) {
-            answers::ended(history, ledger)?;
+            answers::check_at_end(history, ledger)?;
         }
         if self.enabled.has(linearizability::NAME) {
-            linearizability::ended(history)?;
+            linearizability::check_at_end(history)?;
         }
         if self.enabled.has(order::NAME) {
-            order::ended(history)
+            order::check_at_end(history)
         } else {
             Ok(())
         }

@@ -8,7 +8,7 @@ use crate::cluster::{History, OperationResult as Outcome};
 
 pub(super) const NAME: &str = "order";
 
-pub(super) fn ended(history: &History) -> Checked {
+pub(super) fn check_at_end(history: &History) -> Checked {
     let mut newest = BTreeMap::new();
     for (op, operation) in history.operations() {
         if let Outcome::Wrote((index, offset, _)) = operation.result {

@@ -51,7 +51,7 @@ pub(super) fn unexpected_reply(
 
 /// Checks that no command was applied twice, and that each acknowledged command is at the position
 /// in its response.
-pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Checked {
+pub(super) fn check_at_end(session_requests: &SessionRequests, ledger: &Ledger) -> Checked {
     if let Some(twice) = ledger
         .doubled
         .iter()

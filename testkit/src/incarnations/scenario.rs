@@ -1,5 +1,5 @@
-//! [`Incarnations`]: advances time with clients and random faults, and checks the properties
-//! meanwhile.
+//! [`Incarnations`]: deletes a group and bootstraps it again, under clients and random faults, and
+//! checks the properties meanwhile. Each bootstrap begins an incarnation of the group.
 
 use std::time::Duration;
 
@@ -58,6 +58,7 @@ impl Incarnations {
         Self {
             simulation: Simulation::new(setup, disk, program),
             world,
+            // The mean number of steps between two faults. 0 means no faults.
             fault_ticks: rng.choose([0, 15, 40, 100]),
             is_recovering: false,
             rng,
@@ -209,6 +210,7 @@ impl Scenario for Incarnations {
         let host = NodeId(self.background.between(1, HOSTS));
         let clients = self.world.lock().clients.len() as u64;
         let client = self.background.below(clients) as usize;
+        // Of six steps, one reads, two write, one consumes changes, and two are idle.
         match self.background.below(6) {
             0 => drop(self.spawn(host, Replica::read)),
             1 | 2 if clients > 0 => drop(self.spawn(host, move |replica, world| async move {

@@ -61,13 +61,13 @@ impl<E: Engine> Cluster<E> {
 
     /// Runs one message round: delivers the packets in flight, and completes every write. Returns
     /// the delivered packets.
-    pub fn turn(&mut self) -> Vec<Packet<E::Message>> {
-        self.turn_where(|_| true)
+    pub fn deliver_round(&mut self) -> Vec<Packet<E::Message>> {
+        self.deliver_round_where(|_| true)
     }
 
-    /// Runs one message round like [`turn`](Self::turn), but delivers only the packets for which
-    /// `which` is true.
-    pub fn turn_where(
+    /// Runs one message round like [`deliver_round`](Self::deliver_round), but delivers only the
+    /// packets for which `which` is true.
+    pub fn deliver_round_where(
         &mut self,
         which: impl Fn(&Packet<E::Message>) -> bool,
     ) -> Vec<Packet<E::Message>> {
@@ -84,7 +84,7 @@ impl<E: Engine> Cluster<E> {
                 return;
             }
             self.pass(time);
-            self.turn();
+            self.deliver_round();
         }
         panic!(
             "not completed after {ROUNDS_MAX} message rounds: {request:?}, {:?}",
@@ -142,7 +142,7 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Advances one member's clock to its deadline, and sends it a tick.
-    pub fn fire(&mut self, id: u64) {
+    pub fn fire_timer(&mut self, id: u64) {
         self.pass_early_election(id);
         let deadline = self.engine(id).deadline();
         assert!(deadline < Time::MAX, "node {id} has no deadline");
@@ -206,11 +206,11 @@ impl<E: Engine> Cluster<E> {
     /// votes.
     pub fn campaign(&mut self, id: u64) {
         self.wait_long();
-        self.fire(id);
+        self.fire_timer(id);
     }
 
     /// Creates a cluster of the voters `1..=count`, with node 1 as the leader.
-    pub fn led(count: u64) -> Self {
+    pub fn with_leader(count: u64) -> Self {
         let mut cluster = Self::new(count);
         cluster.elect(1);
         cluster

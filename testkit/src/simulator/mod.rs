@@ -46,7 +46,7 @@ pub use crate::cluster::{
 };
 pub use crate::kernel::network::{Network, NetworkCounts};
 pub use coverage::absent;
-pub use degraded::{DEGRADED_CASES, absent_when_degraded};
+pub use degraded::{DEGRADED_CASES, missing_degraded_marks};
 pub use faults::{Faults, KINDS as FAULT_KINDS, NetworkFaults};
 pub use run::{Run, run};
 pub use shrink::{Shrunk, shrink};

@@ -416,7 +416,7 @@ impl<E: Engine> Simulation<E> {
             members,
             ..
         } = self;
-        self.checkers.ended(
+        self.checkers.check_at_end(
             history,
             sessions,
             admin_requests,

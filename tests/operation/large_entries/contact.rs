@@ -141,7 +141,7 @@ fn transmission_extends_no_lease_and_confirms_no_read() {
     fn check<E: Engine>(options: E::Options) {
         let mut cluster = Cluster::<E>::with_options(voters(1..=3), options, 1);
         cluster.elect(1);
-        cluster.fire(1);
+        cluster.fire_timer(1);
         cluster.settle();
         assert!(matches!(cluster.lease_read(1, 1), Some(Ok(_))));
         for read in 2..10 {
@@ -151,7 +151,7 @@ fn transmission_extends_no_lease_and_confirms_no_read() {
             for peer in [2, 3].map(NodeId) {
                 engine.record_transmission(member.now, peer, Duration::MAX);
             }
-            cluster.fire(1);
+            cluster.fire_timer(1);
             assert_eq!(cluster.role(1), Role::Leader);
             if read > 2 {
                 assert_eq!(cluster.lease_read(1, read), None);

@@ -55,7 +55,7 @@ impl AnyApplier {
     }
 
     /// Takes the views for the markers in `entry`, which is the last applied entry.
-    pub(super) fn take_views(&mut self, entry: &Entry) {
+    pub(super) fn take_comparison_views(&mut self, entry: &Entry) {
         if self.comparisons.is_empty() {
             return;
         }

@@ -104,7 +104,8 @@ impl AnyApplier {
     /// Fails if the database holds the initial state of another log than the log whose newest
     /// snapshot has the index `snapshot`.
     pub fn check_database(&self, snapshot: Index) -> Result<(), Failure> {
-        if self.disk.is_some() && self.generation == Generation::ZERO && self.applied > snapshot {
+        let is_initial_state = self.generation == Generation::ZERO;
+        if self.disk.is_some() && is_initial_state && self.applied > snapshot {
             let cause = "the database was restored or recovered for a new cluster; start it with the log of that cluster";
             return Err(Failure(cause.to_owned()));
         }
@@ -123,9 +124,9 @@ impl AnyApplier {
     }
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits
-    /// them in one transaction, and in a further transaction from each change of the agreed version
-    /// on, and after the marker of a comparison. The responses are kept only for the positions in
-    /// `entries` at which `is_awaited` returns true, because each response needs an allocation.
+    /// them in one transaction. A new transaction begins at a change of the agreed version, and
+    /// after the marker of a comparison of replicas. The responses are kept only for the positions
+    /// in `entries` at which `is_awaited` returns true, because each response needs an allocation.
     ///
     /// After the cancellation, commits the entries up to the running entry, and fails.
     pub fn apply_all(
@@ -170,7 +171,7 @@ impl AnyApplier {
             })?;
             self.cancellation.check()?;
             if let Some(last) = entries.last() {
-                self.take_views(last);
+                self.take_comparison_views(last);
             }
         }
         Ok(replies)
@@ -352,7 +353,7 @@ impl AnyApplier {
     }
 
     /// Restores a snapshot into a state on disk. The database is replaced only if it lacks the
-    /// snapshot's state. `from` follows the sessions.
+    /// snapshot's state. `from` is positioned after the session table.
     pub(super) fn restore_database(
         &mut self,
         mark: SnapshotMark,

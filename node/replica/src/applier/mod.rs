@@ -267,7 +267,7 @@ impl AnyApplier {
     pub fn apply(&mut self, entry: &Entry, replies: &mut ReplySink<'_>) -> Result<(), Failure> {
         if self.disk.is_none() {
             self.apply_entry(entry, &mut None, replies)?;
-            self.take_views(entry);
+            self.take_comparison_views(entry);
             return Ok(());
         }
         for reply in self

@@ -258,7 +258,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Compacts the log behind the snapshot `new`, or with `None` behind the previous snapshot.
     #[cold]
     pub(super) fn trim_log(&mut self, new: Option<SnapshotMark>) {
-        let needed = self.transfers.needed();
+        let needed = self.transfers.lowest_needed_index();
         if let Some(event) =
             self.apply
                 .trim_log(new, needed, &self.log, &self.log_clock, &mut self.cx)

@@ -69,7 +69,7 @@ impl Delegations {
     }
 
     /// Returns the lowest index that a receiver may need after a delegated snapshot.
-    pub(crate) fn needed(&self) -> Index {
+    pub(crate) fn lowest_needed_index(&self) -> Index {
         self.delegated
             .values()
             .map(|delegated| delegated.least.next())
@@ -172,7 +172,10 @@ mod tests {
             (Time::MAX, 0)
         );
         assert_eq!(
-            (delegated().needed(), delegations.needed()),
+            (
+                delegated().lowest_needed_index(),
+                delegations.lowest_needed_index()
+            ),
             (Index(8), NO_INDEX),
             "entries are retained only while the transfer is delegated"
         );

@@ -179,14 +179,14 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Cancels the transfers that this node sends if only a leader may send, and this node does not lead.
+    /// Cancels this node's own transfers if only a leader may send, and this node does not lead.
     #[cold]
     pub(crate) fn cancel_unless_sender<E: Engine>(&mut self, cx: &Context) {
         // If the log may have holes, any member sends to any other member, and the leader itself
         // may lag the most.
         let only_leaders_send = E::CAPABILITIES.leader && !E::CAPABILITIES.holes;
         if only_leaders_send && !cx.leads() {
-            self.sending.clear();
+            self.sending.end_own_transfers();
         }
     }
 }

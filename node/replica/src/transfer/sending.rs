@@ -48,7 +48,7 @@ struct OutgoingTransfer {
     /// The current timeout for an acknowledgement.
     timeout: Duration,
     /// The time at which to resend the chunk in flight, or to read the first chunk of a postponed
-    /// transfer. [`Time::MAX`] while the chunk is being read.
+    /// transfer. [`WHILE_READING`] while the chunk is being read.
     retry_at: Time,
     /// The time since which the transport has reported the peer as unreachable.
     lost_since: Option<Time>,
@@ -59,7 +59,12 @@ struct OutgoingTransfer {
 impl OutgoingTransfer {
     /// Returns whether the transfer waits for the backoff after a failed read.
     fn is_postponed(&self) -> bool {
-        self.index.is_none() && self.retry_at != Time::MAX
+        self.index.is_none() && !self.is_reading()
+    }
+
+    /// Returns whether a chunk is being read from the snapshot.
+    fn is_reading(&self) -> bool {
+        self.retry_at == WHILE_READING
     }
 }
 
@@ -88,6 +93,8 @@ pub(crate) enum Overdue {
     Failed(NodeId),
 }
 
+/// The retry time of a transfer whose chunk is being read. No retry is due then.
+const WHILE_READING: Time = Time::MAX;
 /// Number of consecutive unacknowledged attempts after which a transfer fails. The engine may
 /// request another transfer.
 const ATTEMPTS_MAX: u32 = 10;
@@ -145,10 +152,13 @@ impl OutgoingTransfers {
 
     /// Updates the backoff for the transfer to `to`, which is about to end.
     pub(crate) fn record_outcome(&mut self, now: Time, to: NodeId, is_complete: bool) {
-        let is_reading = |sending: &OutgoingTransfer| sending.retry_at == Time::MAX;
         if is_complete {
             self.failed_reads = 0;
-        } else if self.sending.get(&to).is_some_and(is_reading) {
+        } else if self
+            .sending
+            .get(&to)
+            .is_some_and(OutgoingTransfer::is_reading)
+        {
             let backoff = Backoff::new(self.retry_after / 4, self.retry_after * READ_FACTOR_MAX);
             self.readable_at = now + backoff.delay(self.failed_reads);
             self.failed_reads = self.failed_reads.saturating_add(1);
@@ -172,7 +182,7 @@ impl OutgoingTransfers {
             attempts: 0,
             sent_at: Time::ZERO,
             timeout: self.retry_after,
-            retry_at: Time::MAX,
+            retry_at: WHILE_READING,
             lost_since: None,
             on_behalf_of: None,
         };
@@ -263,7 +273,7 @@ impl OutgoingTransfers {
             .sending
             .get_mut(&to)
             .filter(|sending| sending.index == Some(index))?;
-        if sending.retry_at == Time::MAX || offset == sending.offset {
+        if sending.is_reading() || offset == sending.offset {
             return None;
         }
         // Measure only chunks that were sent once, because otherwise it is unknown which copy was
@@ -279,7 +289,7 @@ impl OutgoingTransfers {
             sending.attempts + 1
         };
         sending.offset = offset;
-        sending.retry_at = Time::MAX;
+        sending.retry_at = WHILE_READING;
         // Some transports report only lost connections, so an acknowledgement marks the peer as
         // reachable.
         sending.lost_since = None;
@@ -313,7 +323,7 @@ impl OutgoingTransfers {
     }
 
     /// Ends all transfers for this node's own engine, because the node has lost leadership.
-    pub(crate) fn clear(&mut self) {
+    pub(crate) fn end_own_transfers(&mut self) {
         self.sending
             .retain(|_, sending| sending.on_behalf_of.is_some());
     }
@@ -321,7 +331,7 @@ impl OutgoingTransfers {
     /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first
     /// chunk is being read needs index 1. A postponed transfer needs no entry, because the disk may
     /// be short of space.
-    pub(crate) fn needed(&self) -> Index {
+    pub(crate) fn lowest_needed_index(&self) -> Index {
         let after = self
             .sending
             .values()
@@ -373,7 +383,7 @@ impl OutgoingTransfers {
             let backoff = Backoff::new(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
             sending.timeout = backoff.after(sending.timeout);
         }
-        sending.retry_at = Time::MAX;
+        sending.retry_at = WHILE_READING;
         Some(Overdue::Resend(ChunkRead {
             to: *to,
             index: sending.index,

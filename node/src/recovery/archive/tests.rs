@@ -388,7 +388,8 @@ fn writer_continues_before_damaged_last_file() {
 /// `quorate archive` of the commit in the directory's name wrote it, while a counter added 1 twice.
 #[test]
 fn stored_archive_of_format_1_opens_with_all_commands() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/archive/data/d8936416");
+    let directory =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("src/recovery/archive/data/d8936416");
     let mut archive = Archive::open(directory).unwrap();
     let survey = archive.check(|_| ()).unwrap();
     assert_eq!((ranges(&survey), survey.faults), (vec![(2, 4)], vec![]));

@@ -68,7 +68,7 @@ fn own_ballot_is_sent_only_once_durable() {
     cluster.campaign(1);
     cluster.deliver_only(|_| true);
     cluster.deliver_only(|_| true);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert_eq!(
         (cluster.engine(1).promised(), cluster.commit(1)),
         (ballot(2, 1), 2)

@@ -111,7 +111,7 @@ fn change_before_effective_slot_needs_old_voters() {
     cluster.change_to(1, voters([1, 4, 5]));
     let slot = cluster.last(1);
     while cluster.commit(1) < slot {
-        cluster.turn();
+        cluster.deliver_round();
     }
     cluster.settle_without(&[2, 3]);
     assert!(
@@ -145,7 +145,7 @@ fn voter_replacement_with_leader_crash_at_any_step_recovers() {
             cluster.run(timing().heartbeat * 2);
             for _ in 0..crash_step {
                 cluster.propose(1);
-                cluster.turn();
+                cluster.deliver_round();
                 cluster.pass(Duration::from_millis(10));
             }
             cluster.crash(1);
@@ -184,7 +184,7 @@ fn new_voters_are_sent_prepare_at_current_ballot() {
     let mut recipients = Vec::new();
     for _ in 0..40 {
         recipients.extend(prepares(&mut cluster));
-        cluster.turn();
+        cluster.deliver_round();
     }
     recipients.sort_unstable();
     recipients.dedup();
@@ -297,7 +297,7 @@ fn repeated_change_completes_only_once_new_voters_persist_commit() {
     cluster.change_to(1, voters([1, 2]));
     // The new voters receive the filled window, but cannot write it.
     while cluster.commit(1) < slot_of_membership(&cluster, 1) + 4 {
-        cluster.turn();
+        cluster.deliver_round();
     }
     cluster.complete_writes(1);
     cluster.hung.insert(2);
@@ -394,7 +394,7 @@ fn snapshot_during_pending_change_keeps_both_memberships() {
         assert_eq!(cluster.voters(3), [3, 4]);
         cluster.wait_long();
         cluster.drop_all();
-        cluster.fire(3);
+        cluster.fire_timer(3);
         let mut recipients: Vec<u64> = cluster
             .take(|_| true)
             .iter()
@@ -429,7 +429,7 @@ fn read_confirmation_restarts_when_voters_change() {
             }
             cluster.deliver(&packet);
         }
-        cluster.turn();
+        cluster.deliver_round();
         cluster.pass(Duration::from_millis(10));
     }
     let read_index = cluster
@@ -464,7 +464,7 @@ fn last_vote_of_old_voters_also_commits_slots_of_new_voters() {
     cluster.elect(1);
     cluster.change(1, &[1], &[2, 3]);
     for _ in 0..3 {
-        cluster.turn();
+        cluster.deliver_round();
     }
     assert_eq!(
         (cluster.shape(1).as_str(), cluster.commit(1)),
@@ -489,18 +489,18 @@ fn change_on_leader_that_lacks_chosen_slots_must_be_retried() {
     let slot = cluster.commit(1) + 1;
     while cluster.commit(1) < slot {
         cluster.pass(timing().heartbeat);
-        cluster.turn_where(|packet| packet.to != 3);
+        cluster.deliver_round_where(|packet| packet.to != 3);
     }
     // Node 2 learns that the membership is chosen, but gets none of the no-ops after it.
     cluster.drop_all();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.deliver_only(|packet| packet.to == 2);
     cluster.crash(1);
     cluster.drop_all();
     assert_eq!((cluster.commit(2), cluster.last(2)), (slot, slot));
     cluster.campaign(3);
     for _ in 0..8 {
-        cluster.turn_where(|packet| packet.to <= 3 && !is_learn(packet));
+        cluster.deliver_round_where(|packet| packet.to <= 3 && !is_learn(packet));
     }
     assert_eq!(
         (cluster.role(3), cluster.commit(3)),

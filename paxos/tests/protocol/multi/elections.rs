@@ -17,9 +17,9 @@ const LONG: Duration = Duration::from_secs(20);
 fn two_candidates_in_same_round_elect_higher_node_id() {
     let mut cluster = Cluster::new(3);
     cluster.campaign(1);
-    cluster.fire(3);
+    cluster.fire_timer(3);
     cluster.deliver_only(|packet| matches!(packet.message.body, Body::PreElect { .. }));
-    cluster.turn_where(|packet| matches!(packet.message.body, Body::PreElectAck { .. }));
+    cluster.deliver_round_where(|packet| matches!(packet.message.body, Body::PreElectAck { .. }));
     assert_eq!(
         (cluster.engine(1).promised(), cluster.engine(3).promised()),
         (ballot(1, 1), ballot(1, 3))
@@ -53,7 +53,7 @@ fn duelling_candidates_elect_leader() {
 /// skips phase 1 (trex `TrexNode`).
 #[test]
 fn leader_seeing_higher_ballot_steps_down_and_reruns_phase_one() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.inject(3, 2, ballot(9, 3), PREPARE, &[]);
     cluster.write(1);
     assert_eq!(cluster.role(1), Role::Follower);
@@ -71,7 +71,7 @@ fn leader_seeing_higher_ballot_steps_down_and_reruns_phase_one() {
 /// but not each other.
 #[test]
 fn chain_topology_keeps_leader_and_far_end_catches_up() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let is_connected = |from: u64, to: u64| from.abs_diff(to) != 2;
     for _ in 0..10 {
         cluster.propose(1);
@@ -91,7 +91,7 @@ fn chain_topology_keeps_leader_and_far_end_catches_up() {
 /// reconnects.
 #[test]
 fn isolated_member_reconnecting_does_not_depose_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.run_without(LONG, &[3]);
     assert_eq!(cluster.role(3), Role::Candidate);
     cluster.run(LONG);
@@ -159,7 +159,7 @@ fn cluster_with_sparse_node_ids_commits() {
 #[test]
 fn single_member_leads_once_own_promise_is_durable() {
     let mut cluster = Cluster::new(1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert_eq!(
         cluster.role(1),
         Role::Candidate,
@@ -197,7 +197,7 @@ fn learners_get_no_requests_for_votes() {
 
 #[test]
 fn late_rejection_of_earlier_ballot_does_not_depose_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.elect(2);
     cluster.elect(1);
     let promised = ballot(2, 2);

@@ -18,7 +18,7 @@ fn noop_range_counts_as_its_entries_in_frames_and_in_flight() {
     cluster.add(2, log_of(&[value]));
     cluster.campaign(1);
     for _ in 0..12 {
-        cluster.turn_where(|packet| packet.to != 3);
+        cluster.deliver_round_where(|packet| packet.to != 3);
     }
     assert_eq!(cluster.commit(1), 73);
     let ranges = cluster
@@ -44,8 +44,8 @@ fn frame_is_retransmitted_only_after_whole_heartbeat_interval() {
         assert_eq!(cluster.take(is_accept).len(), 2);
         for retransmitted in [0, 2] {
             cluster.pass(timing().heartbeat);
-            cluster.turn();
-            cluster.turn();
+            cluster.deliver_round();
+            cluster.deliver_round();
             assert_eq!(cluster.take(is_accept).len(), retransmitted);
         }
     }
@@ -59,7 +59,7 @@ fn heartbeat_does_not_announce_entry_that_is_still_loading() {
     cluster.slow_readers.insert(1);
     cluster.write(1);
     assert_eq!(cluster.commit(1), 2);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     let heartbeat = cluster.take(is_heartbeat)[0].message.body;
     assert!(matches!(heartbeat, Body::Heartbeat(info) if info.commit == Index(1)));
 }

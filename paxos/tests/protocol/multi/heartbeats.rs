@@ -19,8 +19,8 @@ fn assert_write_postpones_nothing(cluster: &mut Cluster) {
 fn acceptance_with_older_commit_index_postpones_no_heartbeat() {
     let mut cluster = idle();
     cluster.propose(1);
-    cluster.turn();
-    cluster.turn();
+    cluster.deliver_round();
+    cluster.deliver_round();
     cluster.take(|packet| packet.to == 3);
     cluster.settle();
     assert!(cluster.commit(3) < cluster.commit(1));

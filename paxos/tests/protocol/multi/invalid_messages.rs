@@ -35,7 +35,7 @@ fn noop_range_gets_response_only_if_neither_empty_nor_too_long() {
 
 #[test]
 fn acknowledgement_from_slot_zero_does_not_count() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     cluster.complete_writes(1);
     let body = Body::Accepted {
@@ -50,7 +50,7 @@ fn acknowledgement_from_slot_zero_does_not_count() {
 
 #[test]
 fn rejection_without_higher_promise_does_not_depose_leader() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let promised = cluster.engine(1).promised();
     cluster.inject(2, 1, promised, Body::Nack { promised }, &[]);
     assert_eq!(cluster.role(1), Role::Leader);
@@ -61,7 +61,7 @@ fn rejection_without_higher_promise_does_not_depose_leader() {
 fn reported_value_of_current_ballot_is_not_adopted() {
     let mut cluster = Cluster::new(3);
     let own = cluster.begin_ballot(1);
-    cluster.turn_where(is_prepare);
+    cluster.deliver_round_where(is_prepare);
     cluster.drop_all();
     let slot = Index(1);
     let body = Body::Promise {
@@ -79,7 +79,7 @@ fn reported_value_of_current_ballot_is_not_adopted() {
 /// Only a later leader can have filled those slots, whichever ballot the snapshot names.
 #[test]
 fn leader_installing_snapshot_beyond_its_proposals_steps_down() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.receive_snapshot((2, 1), 2, ballot(1, 1), &voters(1..=3));
     assert_eq!(cluster.role(1), Role::Follower);
 }

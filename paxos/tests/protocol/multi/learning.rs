@@ -29,7 +29,7 @@ fn restarted_follower_requests_missed_entries() {
 /// Members catch up from each other even without a leader.
 #[test]
 fn lagging_member_without_leader_catches_up() {
-    let mut cluster = Cluster::led(5);
+    let mut cluster = Cluster::with_leader(5);
     cluster.write_without(1, 5, &[4, 5]);
     cluster.run_without(timing().heartbeat * 2, &[4, 5]);
     assert_eq!((cluster.commit(2), cluster.commit(4)), (6, 1));
@@ -62,7 +62,7 @@ fn learner_with_crashed_leader_catches_up_from_follower() {
 /// other members.
 #[test]
 fn catch_up_source_losing_commit_index_is_replaced() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 9, &[3]);
     cluster.run_without(timing().heartbeat * 2, &[3]);
     assert_eq!(
@@ -80,7 +80,7 @@ fn catch_up_source_losing_commit_index_is_replaced() {
 /// missing at the next heartbeat.
 #[test]
 fn commit_overtaking_entries_causes_no_catch_up_request() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     let late = cluster.take(|packet| is_accept(packet) && packet.to == 3);
     cluster.settle();
@@ -97,7 +97,7 @@ fn commit_overtaking_entries_causes_no_catch_up_request() {
 /// Chosen entries of a higher ballot prove to a leader that it has been replaced.
 #[test]
 fn leader_learning_entries_of_higher_ballot_steps_down() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     cluster.drop_all();
     cluster.elect_without(2, &[1]);
@@ -120,7 +120,7 @@ fn leader_learning_entries_of_higher_ballot_steps_down() {
 /// received it must not wait for the entries for ever. A new phase 1 finds the accepted values.
 #[test]
 fn commit_index_lost_by_all_is_recovered_by_new_ballot() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 3, &[3]);
     assert_eq!((cluster.commit(1), cluster.commit(3)), (4, 1));
     cluster.restart(2);
@@ -156,7 +156,7 @@ fn commit_index_lost_by_follower_causes_new_proposal() {
     let mut cluster = Cluster::new(3);
     cluster.elect(3);
     cluster.propose(3);
-    cluster.turn_where(|packet| is_accept(packet) && packet.to == 1);
+    cluster.deliver_round_where(|packet| is_accept(packet) && packet.to == 1);
     cluster.deliver_only(is_accepted);
     cluster.drop_all();
     cluster.inject(
@@ -198,7 +198,7 @@ fn commit_index_lost_by_follower_causes_new_proposal() {
 /// chosen.
 #[test]
 fn entry_after_gap_or_above_commit_index_is_not_learned() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 2, &[3]);
     let learn = |cluster: &mut Cluster, slot, commit| {
         let entry = cluster
@@ -236,7 +236,7 @@ fn member_without_leader_has_one_request_in_flight() {
 
 #[test]
 fn learnt_entry_that_closes_gap_commits_entries_after_it() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 1, &[3]);
     cluster.write(1);
     assert_eq!((cluster.shape(3).as_str(), cluster.commit(3)), ("n.C", 1));
@@ -253,7 +253,7 @@ fn learnt_entry_that_closes_gap_commits_entries_after_it() {
 
 #[test]
 fn new_leader_ahead_of_all_members_sends_chosen_entries_at_once() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 1, &[3]);
     cluster.crash(1);
     cluster.elect_without(2, &[1]);
@@ -263,7 +263,7 @@ fn new_leader_ahead_of_all_members_sends_chosen_entries_at_once() {
 /// The leader needs a snapshot that never arrives. The member that has the slots must lead.
 #[test]
 fn leader_stuck_on_chosen_slot_steps_down_and_campaigns_last() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 4, &[3]);
     cluster.snapshot(2, 0);
     cluster.crash(1);

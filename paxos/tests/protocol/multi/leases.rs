@@ -45,7 +45,7 @@ fn prepare(after: Generation) -> Body {
 #[test]
 fn lease_grantor_promises_nothing_to_other_proposers() {
     let mut cluster = leased();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle();
     cluster.inject(3, 2, ballot(9, 3), prepare(Generation::ZERO), &[]);
     cluster.inject(
@@ -134,7 +134,9 @@ fn leader_before_barrier_is_chosen_has_no_lease() {
     cluster.drop_all();
     cluster.campaign(2);
     for _ in 0..20 {
-        cluster.turn_where(|packet| packet.from != 1 && packet.to != 1 && !is_accepted(packet));
+        cluster.deliver_round_where(|packet| {
+            packet.from != 1 && packet.to != 1 && !is_accepted(packet)
+        });
         cluster.pass(Duration::from_millis(10));
     }
     assert_eq!(
@@ -176,7 +178,7 @@ fn lease_before_change_takes_effect_needs_old_voters() {
     let slot = cluster.commit(1) + 1;
     cluster.change_to(1, voters([1, 4, 5]));
     while cluster.commit(1) < slot {
-        cluster.turn();
+        cluster.deliver_round();
     }
     cluster.advance(1, timing().election_timeout_min);
     cluster.read(1, 1);

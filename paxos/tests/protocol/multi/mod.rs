@@ -107,7 +107,7 @@ pub(crate) fn with_single_vote(window: u64) -> Cluster {
 
 /// Returns three voters that are led by node 1, and whose commit indices the leader knows.
 pub(crate) fn idle() -> Cluster {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.run(timing().heartbeat * 2);
     cluster
 }

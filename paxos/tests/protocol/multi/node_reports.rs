@@ -20,13 +20,13 @@ fn transmission_postpones_election_only_if_from_leader() {
 fn transmission_keeps_leader_in_office_until_silence_limit() {
     let silence = timing().election_timeout_min;
     for (silence_max, role) in [(silence * 2, Role::Leader), (silence, Role::Follower)] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.advance(1, silence);
         let now = cluster.member(1).now;
         cluster
             .engine_mut(1)
             .record_transmission(now, NodeId(2), silence_max);
-        cluster.fire(1);
+        cluster.fire_timer(1);
         assert_eq!(cluster.role(1), role);
     }
 }

@@ -231,7 +231,7 @@ fn lost_noop_range_is_retransmitted() {
         .take(|packet| is_range(packet) && packet.to == 3)
         .is_empty()
     {
-        cluster.turn_where(|packet| !is_prepare(packet) || packet.to == 2);
+        cluster.deliver_round_where(|packet| !is_prepare(packet) || packet.to == 2);
     }
     cluster.settle();
     assert_eq!((cluster.commit(1), cluster.commit(3)), (501, 0));

@@ -75,7 +75,7 @@ fn values_are_adopted_per_slot_not_per_log() {
 /// paxi has `TODO nil gap?` here: its log would stall for ever at the hole.
 #[test]
 fn hole_from_lost_accept_is_filled_with_noop() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write(1);
     // Slot 3 reaches no acceptor; slot 4 reaches all.
     cluster.propose(1);
@@ -100,7 +100,7 @@ fn hole_from_lost_accept_is_filled_with_noop() {
 /// overwrites them.
 #[test]
 fn compacted_slots_are_reported_as_chosen_not_empty() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 4, &[3]);
     cluster.snapshot(2, 0);
     cluster.complete_writes(2);
@@ -125,7 +125,7 @@ fn compacted_slots_are_reported_as_chosen_not_empty() {
 /// compacted.
 #[test]
 fn first_free_slot_after_compaction_is_above_commit_index() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_many(1, 9);
     cluster.run(timing().heartbeat * 2);
     for id in 1..=3 {
@@ -152,7 +152,7 @@ fn client_proposals_wait_for_recovery_beyond_window() {
             cluster.last(1) <= cluster.commit(1) + 2,
             "no more than the window is open"
         );
-        cluster.turn_where(|packet| packet.to != 3);
+        cluster.deliver_round_where(|packet| packet.to != 3);
         cluster.propose(1); // rejected until recovery is complete
         rounds += 1;
         assert!(rounds < 100, "node 1 never becomes leader");
@@ -237,7 +237,7 @@ fn long_report_is_sent_in_bounded_frames() {
             .count();
         let bytes = |packet: &Packet| packet.entries.iter().map(Entry::record_len).sum::<usize>();
         assert!(cluster.packets.iter().all(|packet| bytes(packet) <= 300));
-        cluster.turn_where(|packet| packet.to != 3);
+        cluster.deliver_round_where(|packet| packet.to != 3);
         cluster.pass(std::time::Duration::from_millis(1));
     }
     assert!(reports > 30, "{reports} frames");

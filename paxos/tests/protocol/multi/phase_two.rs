@@ -18,7 +18,7 @@ fn slots(packet: &Packet) -> (u64, u64) {
 /// chosen out of order, and applied in order.
 #[test]
 fn slot_chosen_out_of_order_is_applied_in_order() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write(1);
     assert_eq!(cluster.commit(1), 2);
     cluster.propose(1);
@@ -48,12 +48,12 @@ fn slot_chosen_out_of_order_is_applied_in_order() {
 /// message.
 #[test]
 fn acknowledgement_does_not_cover_slots_below_gap() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     cluster.drop_all();
     cluster.propose(1);
     cluster.complete_writes(1);
-    cluster.turn_where(is_accept);
+    cluster.deliver_round_where(is_accept);
     let accepted = cluster.deliver_only(is_accepted);
     assert!(
         accepted.iter().all(|packet| slots(packet) == (3, 3)),
@@ -68,7 +68,7 @@ fn acknowledgement_does_not_cover_slots_below_gap() {
 /// durable.
 #[test]
 fn leader_vote_counts_only_once_durable() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     assert_eq!(
         cluster
@@ -94,7 +94,7 @@ fn leader_vote_counts_only_once_durable() {
 /// Duplicate acknowledgements and acknowledgements of another ballot do not count.
 #[test]
 fn duplicate_and_stale_acknowledgements_do_not_count() {
-    let mut cluster = Cluster::led(5);
+    let mut cluster = Cluster::with_leader(5);
     cluster.propose(1);
     cluster.complete_writes(1);
     cluster.deliver_only(|packet| is_accept(packet) && packet.to == 2);
@@ -133,7 +133,7 @@ fn duplicate_and_stale_acknowledgements_do_not_count() {
 /// leader's value was chosen.
 #[test]
 fn follower_does_not_commit_value_of_earlier_ballot() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     // Node 3 alone accepts what node 1 proposes in slot 2.
     cluster.propose(1);
     cluster.deliver_only(|packet| is_accept(packet) && packet.to == 3);
@@ -148,7 +148,7 @@ fn follower_does_not_commit_value_of_earlier_ballot() {
     cluster.write_without(2, 1, &[3]);
     assert_eq!((cluster.shape(2).as_str(), cluster.commit(2)), ("nnC", 3));
     // Node 3 missed all of that, and receives only the commit index.
-    cluster.fire(2);
+    cluster.fire_timer(2);
     cluster
         .deliver_only(|packet| matches!(packet.message.body, Body::Heartbeat(_)) && packet.to == 3);
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "nC"));
@@ -160,7 +160,7 @@ fn follower_does_not_commit_value_of_earlier_ballot() {
 /// A slot that is known to be chosen is not rewritten. The proposer gets the commit index instead.
 #[test]
 fn accept_for_chosen_slot_returns_commit_index() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write(1);
     cluster.run(timing().heartbeat * 2);
     let held = cluster.held(2, 2).cloned();
@@ -199,7 +199,7 @@ fn in_flight_frames_are_bounded_and_lost_frames_retransmitted() {
 /// leaders report their outcome as unknown.
 #[test]
 fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let proposal = cluster.propose(1);
     cluster.drop_all();
     cluster.propose(3);
@@ -228,8 +228,8 @@ fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
 fn earlier_proposals_stay_pending_until_barrier_is_chosen() {
     let mut cluster = Cluster::new(3);
     cluster.begin_ballot(1);
-    cluster.turn();
-    cluster.turn();
+    cluster.deliver_round();
+    cluster.deliver_round();
     cluster.deliver_only(is_accept);
     assert_eq!((cluster.shape(2).as_str(), cluster.commit(2)), ("n", 0));
     assert_eq!(cluster.member(2).forgotten_below, Generation::ZERO);
@@ -239,7 +239,7 @@ fn earlier_proposals_stay_pending_until_barrier_is_chosen() {
 
 #[test]
 fn leader_vote_does_not_cover_slots_of_later_write() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose_many(1, 2);
     cluster.deliver_only(|packet| packet.to == 2);
     cluster.complete_writes(2);
@@ -252,7 +252,7 @@ fn leader_vote_does_not_cover_slots_of_later_write() {
 
 #[test]
 fn repeated_accept_for_chosen_slot_is_acknowledged_again() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
     let accept = cluster.packets[0].clone();
     cluster.settle();
@@ -267,7 +267,7 @@ fn repeated_accept_for_chosen_slot_is_acknowledged_again() {
 /// A new leader would wait for the same disks.
 #[test]
 fn leader_waiting_for_disks_of_responsive_followers_stays() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.hung.extend([2, 3]);
     cluster.propose(1);
     cluster.run(timing().election_timeout_max);

@@ -71,7 +71,7 @@ fn heartbeat_for_host_exists_only_from_leader_to_member() {
     cluster.begin_ballot(1);
     assert_eq!(cluster.engine(1).heartbeat(NodeId(2)), None);
     cluster.settle();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     let periodic = cluster.take(is_heartbeat)[0].message;
     assert_eq!(cluster.engine(1).heartbeat(NodeId(2)), Some(periodic));
     assert_eq!(cluster.engine(1).heartbeat(NodeId(9)), None);
@@ -101,7 +101,7 @@ fn host_heartbeat_keeps_leader_only_if_member_is_up_to_date() {
         cluster
             .engine_mut(1)
             .record_host_heartbeat(NodeId(sender), now);
-        cluster.fire(1);
+        cluster.fire_timer(1);
         assert_eq!(cluster.role(1), role, "from {sender}");
     }
 }

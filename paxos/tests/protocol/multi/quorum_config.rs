@@ -149,7 +149,7 @@ fn minority_with_different_quorums_stops_and_majority_continues() {
         cluster.restart(id);
     }
     cluster.wait_long();
-    [4, 5].into_iter().for_each(|id| cluster.fire(id));
+    [4, 5].into_iter().for_each(|id| cluster.fire_timer(id));
     cluster.settle();
     assert!((1..=5).all(|id| cluster.engine(id).promised() == Generation::ZERO));
     cluster.run(timing().election_timeout_max * 3);

@@ -4,7 +4,7 @@ use crate::multi::{Cluster, is_heartbeat, timing, with_learners};
 
 /// Returns true if the next heartbeats of node 1 include one for `member`. Drops those heartbeats.
 fn gets_heartbeat(cluster: &mut Cluster, member: u64) -> bool {
-    cluster.fire(1);
+    cluster.fire_timer(1);
     let heartbeats = cluster.take(is_heartbeat);
     heartbeats.iter().any(|packet| packet.to == member)
 }

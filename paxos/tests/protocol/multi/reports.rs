@@ -10,9 +10,9 @@ use crate::multi::{
 
 /// Returns a cluster in which node 2 reads slot 2 from its disk, to report the slot to node 3.
 fn with_loading_report() -> Cluster {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.propose(1);
-    cluster.turn();
+    cluster.deliver_round();
     cluster.inject(3, 2, ballot(2, 3), PREPARE, &[]);
     cluster.complete_writes(2);
     cluster.slow_readers.insert(2);
@@ -61,7 +61,7 @@ fn report_is_read_ahead_up_to_window_and_byte_limit() {
         cluster.restart(1);
         cluster.add(2, log_of(&entries));
         cluster.begin_ballot(1);
-        let packets = (0..30).flat_map(|_| cluster.turn_where(|packet| packet.to != 3));
+        let packets = (0..30).flat_map(|_| cluster.deliver_round_where(|packet| packet.to != 3));
         let reported: usize = packets.map(|packet| packet.entries.len()).sum();
         assert_eq!(reported, expected);
         cluster.settle();
@@ -72,7 +72,7 @@ fn report_is_read_ahead_up_to_window_and_byte_limit() {
 #[test]
 fn slots_that_late_promise_reports_as_chosen_get_no_proposal() {
     for (commit, shape) in [(2, "n.C"), (3, "n..C")] {
-        let mut cluster = Cluster::led(3);
+        let mut cluster = Cluster::with_leader(3);
         cluster.inject(3, 1, ballot(1, 1), empty_report(commit), &[]);
         cluster.propose(1);
         assert_eq!(cluster.shape(1), shape);

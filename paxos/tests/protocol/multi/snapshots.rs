@@ -36,7 +36,7 @@ fn snapshot_keeps_promise_and_higher_slots() {
 /// there.
 #[test]
 fn member_lacking_compacted_entries_gets_snapshot() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.crash(3);
     cluster.propose_many(1, 9);
     cluster.run(timing().heartbeat * 2);
@@ -59,7 +59,7 @@ fn member_lacking_compacted_entries_gets_snapshot() {
 /// An old or repeated snapshot changes nothing.
 #[test]
 fn snapshot_below_commit_index_is_ignored() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_many(1, 4);
     cluster.snapshot(1, 0);
     cluster.run(timing().heartbeat * 2);

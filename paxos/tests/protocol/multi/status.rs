@@ -11,9 +11,9 @@ use crate::multi::{
 /// Elects node 1 and commits an entry. Returns all packets that were delivered.
 fn elect_and_write(cluster: &mut Cluster) -> Vec<Packet> {
     cluster.campaign(1);
-    let mut packets: Vec<Packet> = (0..8).flat_map(|_| cluster.turn()).collect();
+    let mut packets: Vec<Packet> = (0..8).flat_map(|_| cluster.deliver_round()).collect();
     cluster.propose(1);
-    packets.extend((0..3).flat_map(|_| cluster.turn()));
+    packets.extend((0..3).flat_map(|_| cluster.deliver_round()));
     assert_eq!(cluster.commit(3), 2);
     packets
 }
@@ -63,7 +63,7 @@ fn member_is_reachable_from_promise_until_silent_for_timeout() {
     let heard = |cluster: &Cluster| [1, 2, 3].map(|id| cluster.engine(1).is_reachable(NodeId(id)));
     cluster.begin_ballot(1);
     cluster.advance(1, timing().heartbeat);
-    cluster.turn_where(|packet| packet.to == 2);
+    cluster.deliver_round_where(|packet| packet.to == 2);
     cluster.deliver_only(is_promise);
     assert_eq!(heard(&cluster), [Some(true), Some(true), None]);
     cluster.run_without(timing().election_timeout_min, &[3]);
@@ -80,7 +80,7 @@ fn member_is_reachable_from_promise_until_silent_for_timeout() {
 fn follower_of_recovering_proposer_reports_no_leader() {
     let mut cluster = Cluster::new(3);
     cluster.begin_ballot(1);
-    cluster.turn_where(is_prepare);
+    cluster.deliver_round_where(is_prepare);
     assert_eq!(cluster.engine(2).standing().leader, None);
     cluster.settle();
     assert_eq!(cluster.engine(2).standing().leader, Some(NodeId(1)));
@@ -88,7 +88,7 @@ fn follower_of_recovering_proposer_reports_no_leader() {
 
 #[test]
 fn progress_of_member_behind_compacted_log_needs_snapshot() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.write_without(1, 2, &[3]);
     cluster.run_without(timing().heartbeat * 2, &[3]);
     cluster.snapshot(1, 0);
@@ -112,7 +112,7 @@ fn only_member_campaigns_without_delay() {
 #[test]
 fn leader_after_heartbeat_needs_tick_one_interval_later() {
     let mut cluster = idle();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     let next = cluster.member(1).now + timing().heartbeat;
     assert_eq!(cluster.engine(1).deadline(), next);
 }

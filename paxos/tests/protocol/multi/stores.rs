@@ -64,7 +64,7 @@ fn progress_of_member_survives_recording_of_its_store() {
     let mut cluster = idle();
     let before = cluster.progress(1, 2).matched;
     cluster.meet_store(1, 2, 7);
-    cluster.turn();
+    cluster.deliver_round();
     cluster.deliver_only(is_accepted);
     assert_eq!(store_of(&cluster, 2), Some(7));
     assert!(cluster.progress(1, 2).matched >= before);
@@ -79,7 +79,7 @@ fn store_met_before_catch_up_keeps_completed_change() {
     cluster.crash(1);
     cluster.campaign(3);
     for _ in 0..8 {
-        cluster.turn_where(|packet| !is_learn(packet));
+        cluster.deliver_round_where(|packet| !is_learn(packet));
     }
     assert_eq!(cluster.leader(), Some(3));
     cluster.meet_store(3, 2, 7);

@@ -16,7 +16,7 @@ use crate::multi::{
 fn follower_after_transfer_catches_up_without_heartbeat() {
     for rounds in 0..3 {
         for holds_entry in [false, true] {
-            let mut cluster = Cluster::led(3);
+            let mut cluster = Cluster::with_leader(3);
             cluster.propose(1);
             let to_second = |packet: &Packet| packet.to == 2;
             if !holds_entry {
@@ -28,7 +28,7 @@ fn follower_after_transfer_catches_up_without_heartbeat() {
                 );
             }
             for _ in 0..rounds {
-                cluster.turn();
+                cluster.deliver_round();
             }
             cluster.take(|packet| is_commit(packet) && to_second(packet));
             cluster.transfer(1, Some(3));
@@ -47,7 +47,7 @@ fn follower_after_transfer_catches_up_without_heartbeat() {
 /// A leader without a recent response from any follower has no transfer target.
 #[test]
 fn transfer_without_responsive_follower_is_rejected() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.wait_long();
     let transfer = cluster.transfer(1, None);
     assert!(
@@ -60,7 +60,7 @@ fn transfer_without_responsive_follower_is_rejected() {
 /// A late or repeated request has an old ballot, and is ignored.
 #[test]
 fn late_take_over_request_is_ignored() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.transfer(1, Some(3));
     let requests = cluster.take(is_take_over);
     cluster.run_without(
@@ -79,11 +79,11 @@ fn late_take_over_request_is_ignored() {
 /// meanwhile.
 #[test]
 fn transfer_request_gets_response_after_failed_ballot() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     let transfer = cluster.transfer(1, Some(2));
     cluster.deliver_only(is_take_over);
     cluster.complete_writes(2);
-    cluster.turn_where(is_prepare);
+    cluster.deliver_round_where(is_prepare);
     cluster.drop_all(); // node 1 follows node 2, whose messages are lost
     cluster.begin_ballot(1);
     cluster.drop_all();
@@ -108,7 +108,7 @@ fn transfer_during_phase_1_is_rejected() {
 /// The change could remove the target of the transfer.
 #[test]
 fn change_during_transfer_is_rejected() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.run(timing().heartbeat * 4);
     let transfer = cluster.transfer(1, Some(2));
     let change = cluster.change(1, &[1, 3], &[]);
@@ -124,7 +124,7 @@ fn change_during_transfer_is_rejected() {
 /// The catch-up may take minutes, so the node must not keep retrying the request.
 #[test]
 fn transfer_while_new_voter_catches_up_is_rejected_for_good() {
-    let mut cluster = Cluster::led(3);
+    let mut cluster = Cluster::with_leader(3);
     cluster.change(1, &[1, 2, 3, 4], &[]);
     cluster.settle();
     let transfer = cluster.transfer(1, Some(2));
@@ -149,7 +149,7 @@ fn transfer_request_gets_no_response_until_leader_serves() {
     for _ in 0..10 {
         let has_response = cluster.outcomes(1, transfer).len() > 1;
         assert_eq!(has_response, cluster.role(1) == Role::Leader);
-        cluster.turn();
+        cluster.deliver_round();
     }
     assert_eq!(cluster.leader(), Some(1));
     assert!(!cluster.is_completed(1, transfer));

@@ -19,7 +19,7 @@ fn with_lagging_members() -> Cluster {
     cluster.change(1, &[1], &[2, 3]);
     cluster.complete_writes(1);
     while cluster.commit(1) == 0 {
-        cluster.turn_where(|packet| !(is_accept(packet) && packet.to == 3));
+        cluster.deliver_round_where(|packet| !(is_accept(packet) && packet.to == 3));
     }
     cluster.propose(1);
     cluster.complete_writes(1);
@@ -111,7 +111,7 @@ fn new_store_in_membership_of_lost_store_does_not_take_part() {
     cluster.read(1, 1);
     let is_vote = |packet: &Packet| is_promise(packet) || is_accepted(packet) || is_polled(packet);
     for _ in 0..10 {
-        let packets = cluster.turn();
+        let packets = cluster.deliver_round();
         assert!(!packets.iter().any(|it| it.from == 3 && is_vote(it)));
     }
     assert_eq!(cluster.commit(3), 1, "the new store still learns");

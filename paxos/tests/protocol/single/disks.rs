@@ -9,7 +9,7 @@ fn votes_assert_the_state_that_a_restart_recovers() {
     let mut cluster = Cluster::connected(3);
     let state = |index| Some(DurableState::new(ballot(1, 1), Index(index)));
     cluster.propose(1);
-    for packet in (0..6).flat_map(|_| cluster.turn()) {
+    for packet in (0..6).flat_map(|_| cluster.deliver_round()) {
         let expected = if is_prepare(&packet) || is_promise(&packet) {
             state(0)
         } else if is_accepted(&packet) {

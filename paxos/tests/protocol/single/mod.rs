@@ -56,7 +56,7 @@ impl ClusterExt for Cluster {
 
     fn exchange_status(&mut self) {
         for id in self.ids() {
-            self.fire(id);
+            self.fire_timer(id);
         }
         self.settle();
         assert!(
@@ -86,9 +86,9 @@ impl ClusterExt for Cluster {
 pub(crate) fn partially_accepted(cluster: &mut Cluster, others: &[u64]) -> ProposalId {
     let proposal = cluster.propose(1);
     cluster.complete_writes(1);
-    cluster.turn_where(is_prepare);
+    cluster.deliver_round_where(is_prepare);
     cluster.deliver_only(is_promise);
-    cluster.turn_where(|packet| is_accept(packet) && others.contains(&packet.to));
+    cluster.deliver_round_where(|packet| is_accept(packet) && others.contains(&packet.to));
     cluster.drop_all();
     proposal
 }

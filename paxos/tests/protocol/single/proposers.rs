@@ -102,7 +102,7 @@ fn value_of_higher_ballot_is_adopted_in_either_report_order() {
         cluster.settle();
         let mut asked = false;
         while !asked {
-            cluster.fire(1);
+            cluster.fire_timer(1);
             cluster.complete_writes(1);
             asked = cluster.packets.iter().any(is_prepare);
         }
@@ -188,7 +188,7 @@ fn ballot_after_restart_is_not_reused() {
         "the proposer's own promise is not durable yet"
     );
     cluster.complete_writes(1);
-    cluster.turn_where(is_prepare);
+    cluster.deliver_round_where(is_prepare);
     let late = cluster.take(is_promise);
     assert_eq!(
         (late.len(), cluster.engine(1).promised()),
@@ -221,7 +221,7 @@ fn duplicate_responses_do_not_form_quorum() {
                 .for_each(|response| cluster.deliver(response));
         });
     };
-    cluster.turn_where(|packet| packet.to == 2);
+    cluster.deliver_round_where(|packet| packet.to == 2);
     deliver_duplicates(&mut cluster, is_promise);
     assert!(
         !cluster.packets.iter().any(is_accept),
@@ -230,7 +230,7 @@ fn duplicate_responses_do_not_form_quorum() {
     cluster.settle_without(&[4, 5]);
     assert_eq!(cluster.commit(1), 1);
     cluster.propose(1);
-    cluster.turn_where(|packet| packet.to == 2);
+    cluster.deliver_round_where(|packet| packet.to == 2);
     deliver_duplicates(&mut cluster, is_accepted);
     assert_eq!(cluster.commit(1), 1, "two of five have accepted");
 }
@@ -261,7 +261,7 @@ fn fetch_from_crashed_holder_is_abandoned() {
     cluster.drop_all();
     // The first ballot was too low. Node 3 promises the next ballot, and crashes.
     while !cluster.packets.iter().any(is_promise) {
-        cluster.fire(1);
+        cluster.fire_timer(1);
         cluster.complete_writes(1);
         cluster.deliver_only(|packet| packet.to == 3);
         cluster.complete_writes(3);
@@ -355,7 +355,7 @@ fn proposer_holding_the_reported_value_does_not_fetch_it() {
     let adopted = partially_accepted(&mut cluster, &[2]);
     cluster.propose(2);
     cluster.complete_writes(2);
-    cluster.turn_where(|packet| packet.to == 1);
+    cluster.deliver_round_where(|packet| packet.to == 1);
     cluster.deliver_only(is_promise);
     assert!(cluster.take(is_fetch).is_empty());
     cluster.settle();
@@ -368,7 +368,7 @@ fn fetched_value_of_other_slot_or_ballot_is_not_proposed() {
     partially_accepted(&mut cluster, &[]);
     cluster.propose(2);
     cluster.complete_writes(2);
-    cluster.turn_where(|packet| packet.to == 1);
+    cluster.deliver_round_where(|packet| packet.to == 1);
     cluster.deliver_only(is_promise);
     let fetch = cluster.take(is_fetch).remove(0).message;
     for (slot, accepted) in [(2, ballot(1, 1)), (1, ballot(1, 3))] {
@@ -384,8 +384,8 @@ fn announcement_covers_all_consecutive_slots_of_its_ballot() {
     cluster.write(2);
     cluster.write_many(1, 2);
     cluster.propose(1);
-    cluster.turn();
-    cluster.turn();
+    cluster.deliver_round();
+    cluster.deliver_round();
     let won = Won {
         first: Index(2),
         last: Index(4),

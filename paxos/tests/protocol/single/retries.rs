@@ -24,7 +24,7 @@ fn prepare_is_repeated_after_an_interval_to_silent_voters_only() {
     cluster.pass(half);
     cluster.propose(1);
     cluster.complete_writes(1);
-    cluster.turn_where(|packet| packet.to == 2);
+    cluster.deliver_round_where(|packet| packet.to == 2);
     cluster.deliver_only(is_promise);
     cluster.drop_all();
     for expected in [&[][..], &[3, 4, 5], &[], &[3, 4, 5]] {
@@ -36,7 +36,7 @@ fn prepare_is_repeated_after_an_interval_to_silent_voters_only() {
 #[test]
 fn status_goes_once_to_each_member() {
     let mut cluster = Cluster::connected(3);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert_eq!(receivers(&mut cluster, is_status), [2, 3]);
 }
 
@@ -62,7 +62,7 @@ fn lost_fetch_is_repeated_without_new_ballot() {
     partially_accepted(&mut cluster, &[]);
     cluster.propose(2);
     cluster.complete_writes(2);
-    cluster.turn_where(|packet| packet.to == 1);
+    cluster.deliver_round_where(|packet| packet.to == 1);
     cluster.deliver_only(is_promise);
     let lost = cluster.take(is_fetch).remove(0);
     cluster.pass(timing().heartbeat);

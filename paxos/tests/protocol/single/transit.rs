@@ -9,13 +9,13 @@ fn fetching_proposer_adopts_value_of_preempted_accept() {
     let mut cluster = Cluster::connected(3);
     let preempted = cluster.propose(1);
     cluster.complete_writes(1);
-    cluster.turn_where(is_prepare);
+    cluster.deliver_round_where(is_prepare);
     cluster.deliver_only(is_promise);
     let in_transit = cluster.take(|packet| is_accept(packet) && packet.to == 2);
     cluster.drop_all();
     cluster.propose(2);
     cluster.complete_writes(2);
-    cluster.turn_where(|packet| is_prepare(packet) && packet.to == 1);
+    cluster.deliver_round_where(|packet| is_prepare(packet) && packet.to == 1);
     cluster.deliver_only(is_promise);
     assert!(!cluster.packets.iter().any(is_accept), "node 2 fetches");
     cluster.drop_all();
@@ -52,7 +52,7 @@ fn only_messages_with_values_use_the_data_lane() {
     partially_accepted(&mut cluster, &[]);
     cluster.propose(2);
     for _ in 0..12 {
-        for packet in cluster.turn() {
+        for packet in cluster.deliver_round() {
             let is_data = packet.message.lane() == Lane::Data;
             assert_eq!(is_data, !packet.entries.is_empty(), "{packet:?}");
         }

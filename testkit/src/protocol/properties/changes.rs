@@ -20,7 +20,7 @@ fn led<S: Subject>(count: u64) -> impl Iterator<Item = Members<S>> {
 /// Checks that the leader resets a member's match index when the membership records another disk
 /// for that member.
 pub fn member_with_new_disk_has_its_progress_reset<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.propose(1);
     let on_disk = |store| {
         cluster

@@ -19,7 +19,7 @@ pub fn cluster_after_start_elects_within_a_heartbeat<S: Subject>() {
 /// Checks that a leader whose disk hangs is replaced, although it still sends heartbeats
 /// (hashicorp/raft#503, #683).
 pub fn leader_with_hung_disk_is_replaced<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.hung.insert(1);
     cluster.propose(1);
     cluster.run(2 * timing().election_timeout_max);
@@ -40,7 +40,7 @@ pub fn leader_with_hung_disk_is_replaced<S: Subject>() {
 /// Checks that a restarted majority does not depose a live leader whose heartbeats have not reached
 /// it yet.
 pub fn restarted_majority_keeps_live_leader<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.write(1);
     let round = cluster.round(1);
     [2, 3].into_iter().for_each(|id| cluster.restart(id));
@@ -51,7 +51,7 @@ pub fn restarted_majority_keeps_live_leader<S: Subject>() {
 
 /// Checks that no member waits for an election timeout after all members restart.
 pub fn cluster_after_full_restart_elects_without_timeout<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     (1..=3).for_each(|id| cluster.restart(id));
     cluster.run(timing().heartbeat * 3);
     assert!(cluster.leader().is_some());

@@ -16,7 +16,7 @@ fn pause() -> Duration {
 /// Makes node 1 the leader, lets it send heartbeats, and advances the clocks by one [`pause`].
 fn between_heartbeats<S: Subject>(mut cluster: Members<S>) -> Members<S> {
     cluster.elect(1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle();
     cluster.pass(pause());
     cluster
@@ -54,7 +54,7 @@ pub fn heartbeat_is_due_one_interval_after_acknowledged_entry<S: Subject>() {
         round_trip + until_heartbeats::<S>(&cluster),
         timing().heartbeat
     );
-    cluster.fire(1);
+    cluster.fire_timer(1);
     assert_eq!(cluster.take(is::<S>(Kind::Heartbeat)).len(), 2);
     assert_eq!(until_heartbeats::<S>(&cluster), timing().heartbeat);
 }
@@ -72,7 +72,7 @@ pub fn busy_leader_sends_one_heartbeat_per_election_timeout<S: Subject>() {
 pub fn pipelined_entries_postpone_heartbeats<S: Subject>() {
     let mut cluster = between_heartbeats::<S>(Cluster::new(3));
     cluster.propose(1);
-    cluster.turn();
+    cluster.deliver_round();
     cluster.propose(1);
     cluster.deliver_only(|packet| packet.to == 1);
     assert_eq!(until_heartbeats::<S>(&cluster), timing().heartbeat);

@@ -12,7 +12,7 @@ use crate::protocol::{Cluster, timing, voters};
 fn leased<S: Subject>() -> Members<S> {
     let mut cluster = Cluster::with_options(voters(1..=3), S::with_leases(100_000), 1);
     cluster.elect(1);
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.settle();
     cluster
 }
@@ -53,7 +53,7 @@ pub fn lease_expires_after_election_timeout_minus_drift<S: Subject>() {
 /// is sent (tikv#964, jraft#24).
 pub fn lease_after_late_response_is_not_extended<S: Subject>() {
     let mut cluster = leased::<S>();
-    cluster.fire(1);
+    cluster.fire_timer(1);
     cluster.deliver_only(|packet| packet.to != 1);
     let answers = cluster.take(|packet| packet.to == 1);
     cluster.advance(1, timing().election_timeout_min);
@@ -66,7 +66,7 @@ pub fn lease_after_late_response_is_not_extended<S: Subject>() {
 pub fn lease_of_paused_leader_expires<S: Subject>() {
     let mut cluster = leased::<S>();
     (1..=3).for_each(|id| cluster.advance(id, 2 * timing().election_timeout_max));
-    cluster.fire(2);
+    cluster.fire_timer(2);
     cluster.settle_without(&[1]);
     assert_eq!(cluster.role(2), Role::Leader);
     cluster.write_without(2, 1, &[1]);

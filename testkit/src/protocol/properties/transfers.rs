@@ -11,7 +11,7 @@ use crate::protocol::timing;
 /// grant their votes although they have a leader (dragonboat 1c7ebd3; etcd 36d7d43; Raft thesis,
 /// section 3.10).
 pub fn transfer_takes_one_election_and_no_timeout<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.propose(1);
     let transfer = cluster.transfer(1, Some(3));
     cluster.settle();
@@ -23,7 +23,7 @@ pub fn transfer_takes_one_election_and_no_timeout<S: Subject>() {
 /// Checks that the leader refuses proposals during a transfer, and resumes if the target does not
 /// take over (hashicorp/raft#493, #581).
 pub fn transfer_to_dead_target_ends_within_election_timeout<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.crash(3);
     cluster.write(1);
     let transfer = cluster.transfer(1, Some(3));
@@ -53,7 +53,7 @@ pub fn transfer_to_dead_target_ends_within_election_timeout<S: Subject>() {
 /// Checks that 100 transfers with writes in between lose no accepted write (hashicorp/raft#487,
 /// RATIS-1796).
 pub fn transfers_under_load_lose_no_write<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     let mut accepted = Vec::new();
     for turn in 0..100 {
         let leader = cluster.leader().expect("there is a leader");
@@ -86,7 +86,7 @@ pub fn transfers_under_load_lose_no_write<S: Subject>() {
 /// Checks that a transfer is refused with its own reason on a follower, to a non-member, and during
 /// another transfer.
 pub fn invalid_transfer_is_refused_with_reason<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     let refused = cluster.transfer(2, None);
     assert!(cluster.refusal(2, refused).contains("does not lead"));
     let refused = cluster.transfer(1, Some(9));
@@ -113,7 +113,7 @@ pub fn invalid_transfer_is_refused_with_reason<S: Subject>() {
 
 /// Checks that a transfer to a learner is refused.
 pub fn transfer_to_learner_is_refused<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.join(4);
     cluster.change(1, &[1, 2, 3], &[4]);
     cluster.run(timing().heartbeat * 4);
@@ -127,7 +127,7 @@ pub fn transfer_to_learner_is_refused<S: Subject>() {
 
 /// Checks that the target receives all committed entries before the request to take over.
 pub fn transfer_to_lagging_target_replicates_first<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.write_without(1, 20, &[3]);
     let transfer = cluster.transfer(1, Some(3));
     assert!(
@@ -144,7 +144,7 @@ pub fn transfer_to_lagging_target_replicates_first<S: Subject>() {
 
 /// Checks that a lost request to take over is resent with the next heartbeat.
 pub fn transfer_with_lost_request_is_retried<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     let transfer = cluster.transfer(1, Some(2));
     assert_eq!(cluster.take(is::<S>(Kind::TakeOver)).len(), 1);
     cluster.settle();
@@ -155,7 +155,7 @@ pub fn transfer_with_lost_request_is_retried<S: Subject>() {
 
 /// Checks that a transfer without a target chooses a recently active voter with the longest log.
 pub fn transfer_without_target_picks_longest_log<S: Subject>() {
-    let mut cluster = Members::<S>::led(3);
+    let mut cluster = Members::<S>::with_leader(3);
     cluster.write_without(1, 5, &[2]);
     let transfer = cluster.transfer(1, None);
     cluster.settle();

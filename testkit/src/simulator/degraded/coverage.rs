@@ -38,7 +38,7 @@ const WITH_TRANSFERS: [&str; 2] = ["degraded leaders replaced", "impaired succes
 
 /// Returns the coverage marks that a campaign of [degraded runs](crate::simulator::Run::degraded)
 /// must hit and that `counts` lacks. [A seed of each case](super::DEGRADED_CASES) usually suffices.
-pub fn absent_when_degraded(
+pub fn missing_degraded_marks(
     counts: &BTreeMap<&'static str, u64>,
     engine: Capabilities,
 ) -> Vec<&'static str> {

@@ -26,7 +26,7 @@ use quorate_node::AdminRequest;
 pub use self::cases::DEGRADED_CASES;
 use self::cases::{Case, Degradation, Scope};
 use self::conditions::Conditions;
-pub use self::coverage::absent_when_degraded;
+pub use self::coverage::missing_degraded_marks;
 use self::leadership::Leadership;
 use self::requests::Requests;
 use super::run::Checked;
