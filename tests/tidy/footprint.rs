@@ -11,8 +11,7 @@ const LOAD: &str = "quorate-load";
 const PLOTS: &str = "plotters";
 const CLI: &str = "quorate-cli";
 
-/// A service needs the load generator for its command `bench`.
-const UNUSED_BY_SERVICE: &[&str] = &[PARTITIONS, TRANSACTIONS, PLOTS];
+const UNUSED_BY_SERVICE: &[&str] = &[PARTITIONS, TRANSACTIONS, PLOTS, LOAD];
 const UNUSED_BY_SERVER: &[&str] = &[PARTITIONS, TRANSACTIONS, PLOTS, LOAD, CLI];
 
 /// For each package, the crates that it must not compile with its default features.

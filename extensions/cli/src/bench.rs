@@ -1,7 +1,6 @@
 //! `quorate bench`: measures latency against the rate of writes and reads that do not touch the
 //! service's state.
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +27,6 @@ const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Number of attempts at each request that precedes a step.
 const PROBE_ATTEMPTS: usize = 3;
-/// The refusal of `--plot` in a service.
-pub(crate) const NO_PLOTS: &str = "a service draws no plots; run `quorate bench --plot`";
 
 /// The options of `quorate bench`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -270,7 +267,7 @@ impl Bench<'_> {
         let Some(file) = &self.settings.plot else {
             return Ok(());
         };
-        plot(&self.report)
+        quorate_load::plot(std::slice::from_ref(&self.report))
             .and_then(|svg| std::fs::write(file, svg))
             .map_err(|error| format!("the plot cannot be written to {}: {error}", file.display()))
     }
@@ -308,16 +305,6 @@ impl Bench<'_> {
             "series": series.collect::<Vec<_>>(),
         })
     }
-}
-
-#[cfg(feature = "standalone")]
-fn plot(report: &Report) -> io::Result<String> {
-    quorate_load::plot(std::slice::from_ref(report))
-}
-
-#[cfg(not(feature = "standalone"))]
-fn plot(_: &Report) -> io::Result<String> {
-    Err(io::Error::other(NO_PLOTS))
 }
 
 /// The reason why a [`probe`] has failed.

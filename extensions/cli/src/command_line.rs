@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::change::Change;
 use crate::options::Options;
-use crate::{archive, bench, change_engine, recover, restore, upgrade, wait};
+use crate::{archive, change_engine, recover, restore, upgrade, wait};
 
 /// The heading of the flags of [`Options`] in the help.
 pub(crate) const SHARED_HEADING: &str = "Shared options";
@@ -119,7 +119,8 @@ pub(crate) enum Command {
     ChangeEngine(change_engine::Settings),
     /// Measure latency against the rate of writes and linearizable reads. Leave the service's state
     /// unchanged, but load the cluster
-    Bench(bench::Settings),
+    #[cfg(feature = "standalone")]
+    Bench(crate::bench::Settings),
     /// Examine or repair the log of a stopped node, in its directory on this machine
     #[command(subcommand)]
     Log(quorate_storage_file::tool::Action),

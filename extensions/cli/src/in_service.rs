@@ -8,7 +8,6 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches};
 use quorate::internal::ServiceSignature;
 
-use crate::bench::NO_PLOTS;
 use crate::change::Change;
 use crate::command_line::{Command, CommandLine, SHARED_HEADING, uses};
 use crate::exit_code;
@@ -29,11 +28,7 @@ pub fn service_commands() -> Vec<clap::Command> {
 fn adapt(command: clap::Command) -> Option<clap::Command> {
     Some(match command.get_name() {
         // Cargo unifies features, so a service may be built together with the program `quorate`.
-        "groups" | "partitions" => return None,
-        "bench" => command.mut_arg("plot", |plot| {
-            let refuse = |_: &str| Err::<PathBuf, _>(NO_PLOTS);
-            plot.hide(true).value_parser(refuse)
-        }),
+        "bench" | "groups" | "partitions" => return None,
         "compare" => command.about(
             "Compare the states of all replicas while the cluster serves, and exit with 3 if they differ",
         ),
@@ -116,7 +111,6 @@ fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::E
         "restore" => Command::Restore(FromArgMatches::from_arg_matches(matches)?),
         "recover" => Command::Recover(FromArgMatches::from_arg_matches(matches)?),
         "change-engine" => Command::ChangeEngine(FromArgMatches::from_arg_matches(matches)?),
-        "bench" => Command::Bench(FromArgMatches::from_arg_matches(matches)?),
         "log" => Command::Log(FromArgMatches::from_arg_matches(matches)?),
         "completions" => Command::Completions {
             shell: required(matches, "shell")?,
@@ -173,19 +167,8 @@ mod tests {
         assert_eq!(
             names.join(" "),
             "status wait watch members add promote remove address transfer compare upgrade \
-             snapshot backup archive restore recover change-engine bench log completions"
+             snapshot backup archive restore recover change-engine log completions"
         );
-    }
-
-    #[test]
-    fn bench_of_service_hides_and_refuses_plot() {
-        let root = clap::Command::new("counter").subcommands(service_commands());
-        let error_of = |line: &str| {
-            let matches = root.clone().try_get_matches_from(line.split(' '));
-            matches.unwrap_err().to_string()
-        };
-        assert!(!error_of("counter bench --help").contains("--plot"));
-        assert!(error_of("counter bench --plot a.svg").contains(NO_PLOTS));
     }
 
     #[test]

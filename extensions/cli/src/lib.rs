@@ -6,7 +6,7 @@
 //! itself. The default features enable all engines, which changes the default engine of the build.
 //!
 //! The default feature `standalone` builds the program `quorate`, and what only that program has:
-//! `groups`, `partitions` and `bench --plot`. A service lacks these even if another crate enables the
+//! `groups`, `partitions` and `bench`. A service lacks these even if another crate enables the
 //! feature.
 //!
 //! # Layout
@@ -28,6 +28,7 @@
 
 mod archive;
 mod backup;
+#[cfg(feature = "standalone")]
 mod bench;
 mod change;
 mod change_engine;

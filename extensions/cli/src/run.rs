@@ -15,8 +15,8 @@ use crate::console::print;
 use crate::failure::{Failure, explain};
 use crate::options::Options;
 use crate::{
-    archive, backup, bench, change, change_engine, compare, exit_code, members, recover, restore,
-    status, upgrade, wait,
+    archive, backup, change, change_engine, compare, exit_code, members, recover, restore, status,
+    upgrade, wait,
 };
 
 /// Refresh interval of `watch`.
@@ -145,7 +145,10 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
             tokio::time::sleep(WATCH_INTERVAL).await;
         },
         Command::Wait(settings) => wait::run(&endpoints, &credentials, settings, options).await?,
-        Command::Bench(settings) => bench::run(&endpoints, client, settings, options).await?,
+        #[cfg(feature = "standalone")]
+        Command::Bench(settings) => {
+            crate::bench::run(&endpoints, client, settings, options).await?
+        }
         Command::Compare => {
             let are_equal = compare::run(&endpoints, &credentials, options).await?;
             return Ok(exit_code::of_check(are_equal));

@@ -3,12 +3,10 @@
 //! * [`OpenLoop`] sends requests at an offered rate. Latency counts from the intended send time, so
 //!   there is no coordinated omission.
 //! * [`Ladder`] raises the rate up to the knee, and collects the [`Step`]s in a [`Series`].
-//! * [`Report`] prints series as a Markdown table, and `plot` draws latency against rate.
+//! * [`Report`] prints series as a Markdown table, and [`plot`] draws latency against rate.
 //! * [`closed_loop`] runs clients that each wait for a response before the next request.
 //! * [`Saturation`] measures the highest rate that a server sustains within a latency bound.
 //! * [`rounds`] repeats and alternates measurements, and [`Table`] prints their medians and ranges.
-//!
-//! Plots need the feature `plot`, which is on by default.
 //!
 //! ```
 //! use std::time::Duration;
@@ -30,10 +28,8 @@
 //!
 //! let report = Report::new("A server that takes 2 ms", bound, vec![series]);
 //! println!("{report}");
-//! # #[cfg(feature = "plot")] {
 //! let svg = quorate_load::plot(&[report])?;
 //! # assert!(svg.starts_with("<svg"));
-//! # }
 //! # Ok(())
 //! # }
 //! ```
@@ -44,7 +40,6 @@ mod closed_loop;
 mod ladder;
 mod latency;
 mod open_loop;
-#[cfg(feature = "plot")]
 mod plot;
 mod report;
 mod samples;
@@ -57,7 +52,6 @@ pub use closed_loop::{Outcome, closed_loop};
 pub use ladder::{Ladder, Series};
 pub use latency::Latency;
 pub use open_loop::{OpenLoop, Step};
-#[cfg(feature = "plot")]
 pub use plot::plot;
 pub use report::Report;
 pub use samples::{Samples, rounds};

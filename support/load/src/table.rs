@@ -7,7 +7,6 @@ use std::{env, fmt, fs, io};
 use serde::Serialize;
 
 use crate::Samples;
-#[cfg(feature = "plot")]
 use crate::plot::{BarGroup, bar_chart};
 
 /// The environment variable that names the directory for the files of [`Table::publish`].
@@ -105,7 +104,6 @@ impl Table {
 
     /// Returns an SVG bar chart of the medians and ranges in `columns`, with a group of bars for
     /// each row.
-    #[cfg(feature = "plot")]
     pub fn plot(&self, title: &str, columns: &[&str]) -> io::Result<String> {
         let group = |row: &Row| BarGroup {
             label: row.labels.join(", "),
@@ -123,7 +121,6 @@ impl Table {
 
     /// Writes the [`plot`](Self::plot) to `NAME.svg`, beside the files of
     /// [`publish`](Self::publish).
-    #[cfg(feature = "plot")]
     pub fn publish_plot(&self, title: &str, columns: &[&str]) -> io::Result<()> {
         self.save("svg", &self.plot(title, columns)?)
     }

@@ -7,10 +7,8 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
-#[cfg(feature = "plot")]
-use crate::plot;
 use crate::{
-    Ladder, OpenLoop, Outcome, Report, Samples, Saturation, Series, Step, Table, closed_loop,
+    Ladder, OpenLoop, Outcome, Report, Samples, Saturation, Series, Step, Table, closed_loop, plot,
     rounds,
 };
 
@@ -239,11 +237,9 @@ fn report_marks_failed_steps_and_survives_json() {
         serde_json::from_str::<Report>(&json).expect("the JSON is a report"),
         report
     );
-    #[cfg(feature = "plot")]
     assert!(plot(&[report]).expect("a plot").contains("a&lt;b"));
 }
 
-#[cfg(feature = "plot")]
 #[test]
 fn plot_without_usable_points_is_drawn() {
     let extremes = vec![
@@ -404,9 +400,6 @@ fn table_with_unused_cell_prints_and_plots_the_others() {
     assert_eq!(table.to_string(), text);
     assert_eq!(table.highest(&["x"], &["b", "a", "c"]), Some("a"));
     assert_eq!(table.highest(&["y"], &["a"]), None);
-    #[cfg(feature = "plot")]
-    {
-        let svg = table.plot("title", &["a"]).expect("a plot");
-        assert!(svg.contains("6,000") && !svg.contains("2,000"), "{svg}");
-    }
+    let svg = table.plot("title", &["a"]).expect("a plot");
+    assert!(svg.contains("6,000") && !svg.contains("2,000"), "{svg}");
 }
