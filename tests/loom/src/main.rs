@@ -94,7 +94,10 @@ mod etcd {
 
 use quorate_mutation as mutation;
 
-use coordination::{command, condition, contents, event, event_list, history, key_range, key_value, lease_id, range_query, refusal, revision, transaction, watch};
+use coordination::{
+    command, condition, contents, event, event_list, history, key_range, key_value, lease_id,
+    range_query, refusal, revision, transaction, watch,
+};
 use node::{handle, host, pool, prefetch, readiness, timer, worker};
 use stubs::{config, frame, hello};
 

@@ -9,13 +9,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use futures::channel::oneshot;
+use futures::future::FutureExt;
 use quorate_consensus_api::{
     Batch, ClusterName, Commands, EngineName, Entry, EntryKind, GroupId, GroupStorage, Identity,
     Incarnation, Index, LogStorage, LogTime, NodeId, Op, ProposalId, StorageError, StoreId,
     WriteSeq,
 };
-use futures::channel::oneshot;
-use futures::future::FutureExt;
 use quorate_storage_file::internal::simulated::{Faults, SimulatedDisk};
 use quorate_storage_file::{FileLog, FileLogConfig, GroupLog, SharedFileLog};
 
