@@ -216,5 +216,9 @@ fn with_each_feature(project: &Project, selection: &[&str]) -> Result<()> {
 pub(crate) fn rustdoc(project: &Project) -> Result<()> {
     let sh = shell(project)?;
     sh.set_var("RUSTDOCFLAGS", "-D warnings");
-    Ok(cmd!(sh, "cargo doc -q --no-deps --workspace --all-features").run()?)
+    Ok(cmd!(
+        sh,
+        "cargo doc -q --keep-going --no-deps --workspace --all-features"
+    )
+    .run()?)
 }

@@ -147,7 +147,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         Command::Wait(settings) => wait::run(&endpoints, &credentials, settings, options).await?,
         #[cfg(feature = "standalone")]
         Command::Bench(settings) => {
-            crate::bench::run(&endpoints, client, settings, options).await?
+            crate::bench::run(&endpoints, client, settings, options).await?;
         }
         Command::Compare => {
             let are_equal = compare::run(&endpoints, &credentials, options).await?;

@@ -1,4 +1,4 @@
-//! [`Checker`]: wraps postcard's serializer and compares each call with the type's schema. The
+//! `Checker` wraps postcard's serializer and compares each call with the type's schema. The
 //! output is unchanged.
 //!
 //! The *schema* is the structure that the type's `Deserialize` implementation requests. A *node* is
