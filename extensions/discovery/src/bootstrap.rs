@@ -4,7 +4,7 @@
 //! Gossip supplies the acceptors, and the machine with the longest uptime proposes. Safety rests
 //! only on the votes, which each machine saves before sending. A quorum is any `expected` machines
 //! that include the machines at a majority of the seeds. Any two quorums therefore intersect,
-//! regardless of how many machines are started.
+//! regardless of how many machines are started. A ballot begins only while every seed responds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use quorate_retry::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::MachineId;
-use crate::seeds::{Coverage, Seeds};
+use crate::seeds::Seeds;
 use crate::zones::spread;
 
 /// A Paxos ballot.
@@ -421,19 +421,18 @@ impl View {
     /// Returns the reason for which no cluster can be bootstrapped yet, if any.
     pub(crate) fn bootstrap_blocker(&self, expected: usize) -> Option<String> {
         let found = self.candidates.len();
-        let coverage = self.seeds.coverage(|machine| self.has(machine));
         if found < expected {
-            Some(format!(
+            return Some(format!(
                 "{found} of {expected} expected machines were found"
-            ))
-        } else if coverage.is_majority() {
-            None
-        } else {
-            let Coverage { covered, total } = coverage;
-            Some(format!(
-                "machines respond at {covered} of the {total} seeds, and more than half are needed"
-            ))
+            ));
         }
+        // A silent seed may have the data of a cluster whose other machines have lost theirs.
+        let silent = self.seeds.count_incomplete(|machine| self.has(machine));
+        (silent > 0).then(|| {
+            format!(
+                "a new cluster needs a response from every seed, and {silent} of them gave none"
+            )
+        })
     }
 }
 

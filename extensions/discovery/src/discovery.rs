@@ -68,8 +68,8 @@ impl DiscoveryConfig {
     /// Starts discovery.
     ///
     /// * `seeds` are the addresses of some machines of the cluster, and must be the same list on
-    ///   each machine. Three seeds are recommended, because bootstrapping requires machines at a
-    ///   majority of the seeds.
+    ///   each machine. Three seeds are recommended. A new cluster is bootstrapped only while a
+    ///   machine responds at every seed.
     /// * `listen` is the UDP address of this machine. The node must listen for TCP connections on
     ///   the same address and port.
     /// * `directory` holds the state file `discovery`. Use the directory of the node's log, so that

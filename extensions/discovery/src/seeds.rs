@@ -91,6 +91,14 @@ impl Seeds {
         })
     }
 
+    /// Counts the seeds that are unresolved, or have an address without a machine of `includes`.
+    pub(crate) fn count_incomplete(&self, includes: impl Fn(MachineId) -> bool) -> usize {
+        let is_included = |entry: &SeedAddress| entry.machine.is_some_and(&includes);
+        let is_incomplete =
+            |found: &&Vec<SeedAddress>| found.is_empty() || !found.iter().all(is_included);
+        self.0.iter().filter(is_incomplete).count()
+    }
+
     /// Counts the seeds that the set of machines `includes` covers. A set covers a seed if it
     /// contains the machines at a majority of the seed's addresses. Any two sets that each cover a
     /// majority of the seeds therefore intersect.

@@ -185,25 +185,15 @@ fn bootstrap_under_faults_decides_one_cluster() {
 }
 
 #[test]
-fn bootstrap_partitioned_decides_only_on_side_with_seed_majority() {
+fn bootstrap_waits_until_every_seed_responds() {
     for seed in 0..20 {
         let mut simulation = Simulation::new(seed, 6, 3);
-        simulation.run(
-            Duration::from_secs(10),
-            &[0, 1, 5],
-            |machine| usize::from(machine < 3),
-            0.0,
-        );
-        assert_eq!(
-            simulation.clusters().len(),
-            1,
-            "only the side with two of the three seeds decides"
-        );
-        assert!(
-            simulation.machines[3..]
-                .iter()
-                .all(|machine| machine.bootstrap.decided().is_none())
-        );
+        let seeds = [0, 1, 5];
+        let time = Duration::from_secs(10);
+        simulation.run(time, &seeds, |machine| usize::from(machine < 3), 0.0);
+        assert_eq!(simulation.clusters().len(), 0, "seed 5 may have data");
+        simulation.run(time, &seeds, |_| 0, 0.0);
+        assert_eq!(simulation.clusters().len(), 1);
     }
 }
 

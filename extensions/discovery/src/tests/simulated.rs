@@ -89,11 +89,8 @@ fn machines_partitioned_at_start_form_one_cluster() {
         }
         network.run(15 * SECOND);
         assert!(
-            network
-                .processes
-                .values()
-                .all(|it| it.agent.is_assigned() != it.side),
-            "seed {seed}"
+            network.log.members.is_empty(),
+            "seed {seed}: no side reaches all seeds"
         );
         network
             .processes

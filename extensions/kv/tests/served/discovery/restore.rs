@@ -113,9 +113,9 @@ fn recovered_survivor_is_joined_by_empty_machines() {
 #[test]
 fn empty_cluster_beside_restored_cluster_is_reported_by_both() {
     let mut machines = machines_with_backup();
-    machines.seeds = machines.addresses(0..4, "peer");
     (0..3).for_each(|at| machines.start(at, &["--cluster", "kv-2"]));
     machines.wait_until_ready(0);
+    machines.seeds = machines.addresses(0..4, "peer");
     restore(&machines, 3, &[]);
     machines.start(3, &["--cluster", "kv-2", "--expect", "1"]);
     let page = machines.wait_for_problem_text(0, "cluster_mismatch", "The other cluster is newer");
