@@ -4,18 +4,23 @@
 pub use quorate_client::internal::*;
 pub use quorate_node::internal::{
     CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
-    OpenBackupInternals, RecoveryInternals, ServiceSignature, approximate, byte_size, caught,
+    RecoveryInternals, ServiceSignature, approximate, byte_size, caught,
 };
 pub use quorate_text::{program_name, set_program_name};
 
 pub use crate::by_feature::{Features, SelectEngine};
 pub use crate::compiled::COMPILED_ENGINES;
 #[cfg(all(feature = "__engine", feature = "file"))]
-pub use crate::offline::front_end::{
-    NamedBackup, acceptance_flags, check_directory_cluster, check_initial_member, check_new_name,
-    check_survivor_cluster, nothing_done,
+pub use crate::offline::{
+    destination::Destination,
+    front_end::{
+        acceptance_flags, check_directory_cluster, check_initial_member, check_new_name,
+        check_survivor_cluster, commands_of_others, member_list, nothing_done, path_word,
+    },
+    group_destination::GroupDestination,
+    replay::StoredEntries,
+    replay_commands::{list_commands, open_entries, rehearse, select_replay},
+    source::RestoreSource,
 };
-#[cfg(all(feature = "__engine", feature = "file"))]
-pub use crate::offline::replay::StoredEntries;
-#[cfg(all(feature = "__engine", feature = "file"))]
-pub use crate::offline::replay_commands::{list_commands, open_entries, rehearse, select_replay};
+#[cfg(feature = "file")]
+pub use quorate_storage_file::internal::shell_word;

@@ -115,6 +115,8 @@ problem_kinds! {
     TimerLoop = "timer_loop",
     /// A member has a certificate, but still accepts members without TLS.
     TlsOptional = "tls_optional",
+    /// An archive has missed entries, so some states within its retention cannot be restored.
+    ArchiveGap = "archive_gap",
 }
 
 impl ProblemKind {
@@ -129,6 +131,7 @@ impl ProblemKind {
                 | Self::WritesRefused
                 | Self::BackupBlocked
                 | Self::ArchiveLag
+                | Self::ArchiveGap
                 | Self::OutboxStuck
                 | Self::TimerLoop
         )

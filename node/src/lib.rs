@@ -109,10 +109,12 @@ pub use quorate_replica::{
 };
 pub use recovery::backup::write_backup::write_backup;
 pub use recovery::backup::{BackupError, BackupInfo};
+pub use recovery::history::OpenBackup;
 pub use recovery::restore::change_engine::change_engine;
 pub use recovery::restore::engine_kind::EngineKind;
-pub use recovery::restore::restore_backup::{OpenBackup, restore_backup};
-pub use recovery::restore::unsafe_recovery::{NewCluster, UnsafeRecovery};
+pub use recovery::restore::new_log::NewCluster;
+pub use recovery::restore::restore_backup::restore_backup;
+pub use recovery::restore::unsafe_recovery::UnsafeRecovery;
 pub use shared_memory_log::SharedMemoryLog;
 pub use start::builder::{Builder, NoStorage, NoTransport};
 pub use start::choice::Choice;

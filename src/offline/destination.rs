@@ -1,125 +1,226 @@
-//! [`Destination`]: the directory that a restore or a recovery fills, and cleans up after a
-//! failure.
+//! [`Destination`]: the directory that a restore or a recovery fills.
 
-use std::ffi::OsString;
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
-use quorate_consensus_api::StorageError;
+use quorate_consensus_api::{GroupId, StateMachine, StorageError};
 use quorate_node::EngineKind;
-use quorate_storage_file::{FileLog, StoppedLog};
+use quorate_node::internal::{History, HistoryError, NewLog, Restore, Until, run_on_thread};
+use quorate_storage_file::StoppedLog;
+use quorate_storage_file::internal::RestoreMark;
 
+use crate::offline::database::DatabaseCopy;
 use crate::offline::error::OfflineError;
+use crate::offline::files::{NewDirectories, check_empty, check_empty_except};
 use crate::offline::new_member::NewMember;
 
-/// Checks that `directory` is missing or empty. Hidden files and the `lost+found` of a mounted
-/// volume do not count.
+/// The directory of a new log, with the directory of its state on disk.
 ///
-/// # Errors
-/// [`OfflineError`] with the name of a file in the directory.
-pub fn check_empty(directory: &Path) -> Result<(), OfflineError> {
-    let counts =
-        |name: &OsString| name != "lost+found" && !name.as_encoded_bytes().starts_with(b".");
-    match names_in(directory)?.into_iter().filter(counts).min() {
-        None => Ok(()),
-        Some(name) => Err(OfflineError::directory(
-            directory,
-            format!(
-                "is not empty: it contains {}; choose an empty or a new directory",
-                name.display()
-            ),
-        )),
-    }
+/// It has a [mark](RestoreMark) until it is complete, so no node starts there after an
+/// interruption, and the next attempt begins anew. Dropping an incomplete destination removes what
+/// this attempt has created.
+#[derive(Debug)]
+pub struct Destination {
+    pub(super) mark: RestoreMark,
+    database: Option<DatabaseCopy>,
+    on_drop: OnDrop,
+    _directories: NewDirectories,
 }
 
-/// Returns the names in a directory. A missing directory has none.
-pub(super) fn names_in(directory: &Path) -> Result<Vec<OsString>, StorageError> {
-    let names = fs::read_dir(directory)
-        .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
-    match names {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        names => names.map_err(StorageError::io("cannot list", directory)),
-    }
-}
-
-/// A directory that is being filled. Dropping this value removes everything that was created since,
-/// unless it is [kept](Self::keep).
-pub(super) struct Destination {
-    path: PathBuf,
-    /// The names that were in the directory before. `None` if nothing is to be removed.
-    before: Option<Vec<OsString>>,
-    /// The directory and those of its ancestors that were missing, the innermost first.
-    missing: Vec<PathBuf>,
+/// What the drop of a [`Destination`] removes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum OnDrop {
+    Nothing,
+    /// The mark is that of an interrupted attempt.
+    Log,
+    LogAndMark,
 }
 
 impl Destination {
-    /// Records the content of the directory `path`, which may be missing.
-    pub(super) fn new(path: &Path) -> Result<Self, StorageError> {
-        let missing = path
-            .ancestors()
-            .take_while(|path| !path.exists())
-            .map(Path::to_owned)
-            .collect();
+    /// Marks `directory`, which must hold no log, apart from that of an interrupted attempt. Blocks.
+    ///
+    /// # Errors
+    /// [`OfflineError`] if a directory is not suitable, or cannot be written.
+    pub fn begin(directory: &Path, database: Option<&DatabaseCopy>) -> Result<Self, OfflineError> {
+        let mut destination = Self::lock(directory, None, database)?;
+        let is_repeated = destination.is_repeated()?;
+        if !is_repeated {
+            check_no_log(directory)?;
+        }
+        // This also refuses a node that has locked the directory, and has no log yet.
+        destination.mark.remove_log()?;
+        destination.set_mark()?;
+        destination.on_drop = if is_repeated {
+            OnDrop::Log
+        } else {
+            OnDrop::LogAndMark
+        };
+        Ok(destination)
+    }
+
+    /// Marks the directory `log` like [`begin`](Self::begin). It is `data` or a subdirectory of
+    /// `data`, which must have no other files.
+    ///
+    /// # Errors
+    /// As for [`begin`](Self::begin).
+    pub fn begin_within(
+        data: &Path,
+        log: &Path,
+        database: Option<&DatabaseCopy>,
+    ) -> Result<Self, OfflineError> {
+        // `begin` judges an existing log, and the files of an interrupted attempt.
+        if StoppedLog::locate(data).as_deref() != Some(log) {
+            check_empty_except(data, log)?;
+            check_empty(log)?;
+        }
+        Self::begin(log, database)
+    }
+
+    /// Locks `directory` for the restore of its log, or of its `group`, and checks `database`.
+    pub(super) fn lock(
+        directory: &Path,
+        group: Option<GroupId>,
+        database: Option<&DatabaseCopy>,
+    ) -> Result<Self, OfflineError> {
+        database.map_or(Ok(()), DatabaseCopy::check_source)?;
+        let directories = NewDirectories::of(directory);
         Ok(Self {
-            path: path.to_owned(),
-            before: Some(names_in(path)?),
-            missing,
+            mark: RestoreMark::lock(directory, group)?,
+            database: database.cloned(),
+            on_drop: OnDrop::Nothing,
+            _directories: directories,
         })
     }
 
-    /// Opens the log of `member`. An empty log of the same member, which an interrupted attempt
-    /// leaves, is accepted.
-    pub(super) fn open(
-        member: &NewMember,
-        engine: EngineKind,
-    ) -> Result<(Self, FileLog), OfflineError> {
-        let path = &member.directory;
-        let existing = StoppedLog::locate(&member.directory);
-        if let Some(existing) = &existing {
-            let log = StoppedLog::open(existing).map_err(|error| match error {
-                StorageError::Locked { .. } => error.into(),
-                _ => OfflineError::directory(
-                    existing,
-                    "holds files of a log; choose an empty or a new directory",
-                ),
-            })?;
-            let node = log.node();
-            let cluster = log.cluster();
-            if (existing, node, cluster, log.engine_name())
-                != (path, member.node, &member.cluster.name, engine.name.0)
-            {
-                let problem = format!(
-                    "holds the log of node {node} of cluster {cluster}; choose an empty or a new directory"
-                );
-                return Err(OfflineError::directory(existing, problem));
-            }
-        }
-        let mut destination = Self::new(path)?;
-        // Remove nothing from a directory that has a log, or that another process has locked.
-        let before = destination.before.take();
-        let log = FileLog::open(path)?;
-        destination.before = before.filter(|_| existing.is_none());
-        Ok((destination, log))
+    /// Returns whether an interrupted attempt has left its mark.
+    pub(super) fn is_repeated(&self) -> Result<bool, StorageError> {
+        Ok(self.mark.read()?.is_some())
     }
 
-    /// Keeps the created files after a successful restore or recovery.
-    pub(super) fn keep(mut self) {
-        self.before = None;
+    /// Sets the mark. It names the state directory, which only then may be emptied again.
+    pub(super) fn set_mark(&self) -> Result<(), OfflineError> {
+        let Some(database) = &self.database else {
+            return Ok(self.mark.set(&[])?);
+        };
+        let state = std::path::absolute(&database.to)
+            .map_err(StorageError::io("cannot find", &database.to))?;
+        let state = state.as_os_str().as_bytes();
+        if self.mark.read()?.as_deref() == Some(state) {
+            database.remove_copy()?;
+        } else {
+            check_empty(&database.to)?;
+        }
+        Ok(self.mark.set(state)?)
+    }
+
+    /// Creates the log of `member` with the state that `history` had at `until`. Returns `machine`
+    /// with that state.
+    ///
+    /// # Errors
+    /// [`OfflineError`] with the cause.
+    pub async fn restore<S: StateMachine>(
+        self,
+        history: impl History + 'static,
+        until: Until,
+        engine: EngineKind,
+        member: &NewMember,
+        machine: S,
+    ) -> Result<S, OfflineError> {
+        let new = new_log(&history, member, engine)?;
+        on_thread(move || {
+            let restore = Restore::new(history, until, new)?;
+            let machine = restore.replay(self.mark.open_log()?, machine)?;
+            self.finish().map(|()| machine)
+        })
+        .await
+    }
+
+    /// Creates the log of `member` like [`restore`](Self::restore), but without the state machine.
+    ///
+    /// # Errors
+    /// [`OfflineError`] with the cause.
+    pub async fn restore_deferred(
+        self,
+        history: impl History + 'static,
+        until: Until,
+        engine: EngineKind,
+        member: &NewMember,
+    ) -> Result<(), OfflineError> {
+        let new = new_log(&history, member, engine)?;
+        on_thread(move || {
+            let restore = Restore::new(history, until, new)?;
+            self.check_database(&restore)?;
+            restore.defer(self.mark.open_log()?)?;
+            self.finish()
+        })
+        .await
+    }
+
+    /// Checks that there is a database to copy, if `restore` needs a database.
+    pub(super) fn check_database(
+        &self,
+        restore: &Restore<impl History>,
+    ) -> Result<(), OfflineError> {
+        if self.database.is_none() && restore.needs_database() {
+            let problem =
+                "the source holds only the log of a state on disk; name its state directory, too";
+            return Err(HistoryError::Source(problem.to_owned()).into());
+        }
+        Ok(())
+    }
+
+    /// Copies the database, and removes the mark. The log must be complete and closed.
+    pub(super) fn finish(mut self) -> Result<(), OfflineError> {
+        if let Some(database) = &self.database {
+            database.run_or_undo()?;
+        }
+        self.on_drop = OnDrop::Nothing;
+        Ok(self.mark.remove()?)
     }
 }
 
 impl Drop for Destination {
     fn drop(&mut self) {
-        let Some(before) = &self.before else { return };
-        // A file that cannot be removed is reported by the next attempt.
-        for name in names_in(&self.path)
-            .unwrap_or_default()
-            .iter()
-            .filter(|name| !before.contains(name))
+        // The mark stays with a log that cannot be removed, and the next attempt reports the cause.
+        if self.on_drop != OnDrop::Nothing
+            && self.mark.remove_log().is_ok()
+            && self.on_drop == OnDrop::LogAndMark
         {
-            let path = self.path.join(name);
-            let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
+            let _ = self.mark.remove();
         }
-        let _ = self.missing.iter().try_for_each(fs::remove_dir);
     }
+}
+
+fn check_no_log(directory: &Path) -> Result<(), OfflineError> {
+    let Some(existing) = StoppedLog::locate(directory) else {
+        return Ok(());
+    };
+    let content = match StoppedLog::open(&existing) {
+        Ok(log) => format!(
+            "the log of node {} of cluster {}",
+            log.node(),
+            log.cluster()
+        ),
+        Err(error @ StorageError::Locked { .. }) => return Err(error.into()),
+        Err(_) => "files of a log".to_owned(),
+    };
+    let problem = format!("holds {content}; choose an empty or a new directory");
+    Err(OfflineError::directory(&existing, problem))
+}
+
+/// Checks the name and the members of the new cluster, and describes the log of `member`.
+fn new_log(
+    history: &dyn History,
+    member: &NewMember,
+    engine: EngineKind,
+) -> Result<NewLog, OfflineError> {
+    let new = NewLog::new(&member.cluster, member.node, engine.name)?;
+    Ok(new.succeeding(history.info().cluster.as_str())?)
+}
+
+/// Runs `work` on another thread, because a state machine may block.
+pub(super) async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, OfflineError> + Send + 'static,
+) -> Result<T, OfflineError> {
+    run_on_thread(work).await.map_err(HistoryError::State)?
 }

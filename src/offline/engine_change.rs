@@ -11,8 +11,8 @@ use quorate_storage_file::internal::LogReplacement;
 use quorate_storage_file::{FileLog, StoppedLog};
 use quorate_text::program_name;
 
-use crate::offline::destination::names_in;
 use crate::offline::error::OfflineError;
+use crate::offline::files::names_in;
 use crate::offline::survivor::Survivor;
 
 /// The result of [`change_member_engine`].

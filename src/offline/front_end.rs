@@ -5,84 +5,41 @@
 
 use std::path::Path;
 
-use quorate_consensus_api::internal::{Explain, Explanation};
-use quorate_node::internal::{OpenBackupInternals, ServiceSignature};
-use quorate_node::{BackupError, BackupInfo, EngineKind, OpenBackup};
+use quorate_consensus_api::NodeId;
+use quorate_consensus_api::internal::Explanation;
+use quorate_storage_file::internal::shell_word;
 
-use crate::StateMachine;
-use crate::offline::error::OfflineError;
 use crate::offline::new_member::NewMember;
 use crate::offline::survivor::Survivor;
 
-/// A backup that a command restores. Its errors begin with its name if the backup is at fault.
-#[derive(Debug)]
-pub struct NamedBackup {
-    /// The name under which the operator knows the backup, such as the path of its file.
-    name: String,
-    backup: OpenBackup,
+/// Formats `ids` as the value of `--initial-members`.
+pub fn member_list(ids: &[NodeId]) -> String {
+    let ids: Vec<_> = ids.iter().map(NodeId::to_string).collect();
+    ids.join(",")
 }
 
-impl NamedBackup {
-    /// Takes the result of [`OpenBackup::open`] for the backup that messages call `name`.
-    pub fn new(name: String, opened: Result<OpenBackup, BackupError>) -> Result<Self, Explanation> {
-        match opened {
-            Ok(backup) => Ok(Self { name, backup }),
-            Err(error) => Err(describe(&name, error.into())),
-        }
-    }
-
-    /// Returns the description of the backup. Its checksum is still 0.
-    pub const fn info(&self) -> &BackupInfo {
-        self.backup.info()
-    }
-
-    /// Checks that this is a backup of the cluster that `--cluster` names.
-    pub fn check_cluster(&self, cluster: &str) -> Result<(), Explanation> {
-        let Err(error) = self.backup.check_cluster(cluster) else {
-            return Ok(());
-        };
-        let mut explanation = error.explain().with_context(&self.name);
-        explanation.remedy = explanation.remedy.map(|remedy| remedy + " with --cluster");
-        Err(explanation)
-    }
-
-    /// Checks that `service` can read the backup.
-    pub fn check_service(&self, service: &ServiceSignature) -> Result<(), Explanation> {
-        let checked = self.backup.check_service(service);
-        checked.map_err(|error| describe(&self.name, error.into()))
-    }
-
-    /// Creates the log of `member` with [`restore`](super::restore), and returns `machine` with the
-    /// state of the backup.
-    pub async fn restore<S: StateMachine>(
-        self,
-        engine: EngineKind,
-        member: &NewMember,
-        machine: S,
-    ) -> Result<S, Explanation> {
-        let restored = super::restore(self.backup, engine, member, machine).await;
-        restored.map_err(|error| describe(&self.name, error))
-    }
-
-    /// Creates the log of `member` with [`restore_unchecked`](super::restore_unchecked), and
-    /// returns the complete description of the backup.
-    pub async fn restore_unchecked(
-        self,
-        engine: EngineKind,
-        member: &NewMember,
-    ) -> Result<BackupInfo, Explanation> {
-        let restored = super::restore_unchecked(self.backup, engine, member).await;
-        restored.map_err(|error| describe(&self.name, error))
-    }
+/// Quotes `path` for a POSIX shell, if necessary.
+pub fn path_word(path: &Path) -> String {
+    shell_word(&path.to_string_lossy())
 }
 
-/// Formats an error of restoring the backup `name`. Names the backup only if it is at fault.
-fn describe(name: &str, error: OfflineError) -> Explanation {
-    match error {
-        OfflineError::Backup(BackupError::Start(error)) => error.explain(),
-        OfflineError::Backup(error) => error.explain().with_context(name),
-        error => error.explain(),
-    }
+/// Returns a line with the command for each other initial member of the cluster of `member`, whose
+/// data directory is `into`. `command` names the source and its end, and `id_flag` sets the ID.
+pub fn commands_of_others(member: &NewMember, command: &str, into: &Path, id_flag: &str) -> String {
+    let name = shell_word(&member.cluster.name);
+    let members = member_list(&member.cluster.members);
+    let into = path_word(into);
+    let others = member
+        .cluster
+        .members
+        .iter()
+        .filter(|id| **id != member.node);
+    let line = |id| {
+        format!(
+            "\nOn the machine of node {id}: {command} --new-cluster {name} --initial-members {members} {id_flag} {id} --into {into}"
+        )
+    };
+    others.map(line).collect::<Vec<_>>().concat()
 }
 
 /// Checks that `--initial-members` names `member`. `id_flag` is the flag that sets the member's ID.

@@ -28,6 +28,9 @@
 //! service, before the first start. After a failure, a state machine with its own database may have
 //! stored a part of the state, so empty its directory before the next attempt.
 //!
+//! A function that fills a directory marks it first, and removes the mark last. After an
+//! interruption, no node starts in that directory, and the same call completes the work.
+//!
 //! # Examples
 //!
 //! ```no_run
@@ -43,14 +46,17 @@
 //! ```
 
 mod database;
-mod destination;
+pub(crate) mod destination;
 mod engine_change;
 mod error;
+mod files;
 pub(crate) mod front_end;
+pub(crate) mod group_destination;
 mod new_member;
 mod replaced_log;
 pub(crate) mod replay;
 pub(crate) mod replay_commands;
+pub(crate) mod source;
 mod survivor;
 mod until;
 
@@ -64,10 +70,9 @@ pub use quorate_node::internal::{
 use quorate_node::{BackupInfo, EngineKind, OpenBackup};
 
 pub use self::database::DatabaseCopy;
-use self::destination::Destination;
-pub use self::destination::check_empty;
 pub use self::engine_change::{EngineChange, change_member_engine};
 pub use self::error::OfflineError;
+pub use self::files::check_empty;
 pub use self::new_member::NewMember;
 pub use self::replay::{ReplayBuilder, replay};
 pub use self::survivor::Survivor;
@@ -106,12 +111,7 @@ pub async fn restore<S: StateMachine>(
     member: &NewMember,
     machine: S,
 ) -> Result<S, OfflineError> {
-    let (destination, log) = Destination::open(member, engine)?;
-    let machine = backup
-        .restore(engine, &member.cluster, (member.node, log), machine)
-        .await?;
-    destination.keep();
-    Ok(machine)
+    restore_until(backup.history(), Until::End, engine, member, machine).await
 }
 
 /// Restores a backup into a data directory, for a tool that lacks the state machine.
@@ -127,10 +127,6 @@ pub async fn restore_unchecked(
     engine: EngineKind,
     member: &NewMember,
 ) -> Result<BackupInfo, OfflineError> {
-    let (destination, log) = Destination::open(member, engine)?;
-    let info = backup
-        .restore_unchecked(engine, &member.cluster, (member.node, log))
-        .await?;
-    destination.keep();
-    Ok(info)
+    restore_until_deferred(backup.history(), Until::End, engine, member, None).await?;
+    Ok(backup.into_info())
 }

@@ -10,8 +10,8 @@ use quorate_node::internal::{
 use quorate_node::{DiskError, DiskStateMachine, OnDisk};
 
 use crate::offline::database::DatabaseCopy;
-use crate::offline::destination::check_empty;
 use crate::offline::error::OfflineError;
+use crate::offline::files::check_empty;
 use crate::offline::survivor::Survivor;
 
 /// The usual name of the state directory within a data directory.
@@ -167,7 +167,7 @@ impl ReplayBuilder {
         if start.needs_database() {
             let state = self.state_directory.clone();
             let copy = DatabaseCopy::new(state.unwrap_or_else(|| self.path.join(STATE)), scratch);
-            copy.check().map_err(unsuitable)?;
+            copy.check_source().map_err(unsuitable)?;
             tracing::info!("copying the database");
             copy.run_or_undo()?;
         }
@@ -175,26 +175,34 @@ impl ReplayBuilder {
     }
 
     fn find_start(&self) -> Result<ReplayStart, HistoryError> {
-        let path = &self.path;
-        let metadata = path.metadata();
-        let is_directory = metadata
-            .map_err(StorageError::io("cannot read", path))?
-            .is_dir();
-        let history: Box<dyn History> = if let Some(group) = self.group {
-            Box::new(wait_for_history(Survivor::open_group(path, group)).map_err(unsuitable)?)
-        } else if !is_directory {
-            Box::new(BackupHistory::open(path)?)
-        } else if Archive::exists(path) {
-            Box::new(Archive::open(path)?)
-        } else {
-            Box::new(wait_for_history(Survivor::open(path)).map_err(unsuitable)?)
-        };
+        let history = open_history(&self.path, self.group)?;
         match self.start {
             Start::Earliest => ReplayStart::find(history, None, self.until),
             Start::At(from) => ReplayStart::find(history, Some(from), self.until),
             Start::Since(since) => ReplayStart::find_since(history, since, self.until),
         }
     }
+}
+
+/// Opens the backup, the archive or the stopped node's directory at `path`, or `group` in the
+/// directory of a host.
+pub(super) fn open_history(
+    path: &Path,
+    group: Option<GroupId>,
+) -> Result<Box<dyn History>, HistoryError> {
+    let metadata = path.metadata();
+    let is_directory = metadata
+        .map_err(StorageError::io("cannot read", path))?
+        .is_dir();
+    Ok(if let Some(group) = group {
+        Box::new(wait_for_history(Survivor::open_group(path, group)).map_err(unsuitable)?)
+    } else if !is_directory {
+        Box::new(BackupHistory::open(path)?)
+    } else if Archive::exists(path) {
+        Box::new(Archive::open(path)?)
+    } else {
+        Box::new(wait_for_history(Survivor::open(path)).map_err(unsuitable)?)
+    })
 }
 
 fn unsuitable(error: OfflineError) -> HistoryError {

@@ -12,8 +12,9 @@ use quorate_node::{EngineKind, UnsafeRecovery};
 use quorate_storage_file::StoppedLog;
 
 use crate::offline::database::DatabaseCopy;
-use crate::offline::destination::{Destination, names_in};
+use crate::offline::destination::Destination;
 use crate::offline::error::OfflineError;
+use crate::offline::files::names_in;
 use crate::offline::new_member::NewMember;
 
 /// The log of a stopped node. No file of it is changed, so it may be a copy, or on a read-only
@@ -74,7 +75,8 @@ impl Survivor {
         let node = log.node();
         let is_copy = log.is_copy();
         let log = UnsafeRecovery::open_with_engine(engine, &cluster, node, log).await?;
-        let info = log.history().info().clone();
+        let mut info = log.history().info().clone();
+        info.group = Some(group.unwrap_or(GroupId::ZERO));
         Ok(Self {
             log,
             directory,
@@ -179,15 +181,14 @@ impl Survivor {
         loss_accepted_of: &str,
         machine: S,
     ) -> Result<S, OfflineError> {
-        let (destination, log) = Destination::open(member, self.engine)?;
-        let new = (member.node, log);
+        let destination = Destination::begin(&member.directory, None)?;
+        let new = (member.node, destination.mark.open_log()?);
         let accepted = parse_store(loss_accepted_of);
         let machine = self
             .log
             .unsafe_bootstrap(&member.cluster, new, accepted, machine)
             .await?;
-        destination.keep();
-        Ok(machine)
+        destination.finish().map(|()| machine)
     }
 
     /// Recovers from a lost quorum, for a tool that lacks the state machine.
@@ -208,18 +209,28 @@ impl Survivor {
                 "holds only the log of a state on disk; name the survivor's state directory, too";
             return Err(OfflineError::directory(&self.directory, problem));
         }
-        database.map_or(Ok(()), DatabaseCopy::check)?;
-        let (destination, log) = Destination::open(member, self.engine)?;
-        self.log
-            .unsafe_bootstrap_deferred(
-                &member.cluster,
-                (member.node, log),
-                parse_store(loss_accepted_of),
-            )
+        let destination = Destination::begin(&member.directory, database)?;
+        destination.recover(self, member, loss_accepted_of).await
+    }
+}
+
+impl Destination {
+    /// Creates the log of `member` with all entries of `survivor`, and without the state machine.
+    ///
+    /// # Errors
+    /// [`OfflineError`] with the cause.
+    pub async fn recover(
+        self,
+        survivor: &Survivor,
+        member: &NewMember,
+        loss_accepted_of: &str,
+    ) -> Result<(), OfflineError> {
+        let new = (member.node, self.mark.open_log()?);
+        let accepted = parse_store(loss_accepted_of);
+        let log = &survivor.log;
+        log.unsafe_bootstrap_deferred(&member.cluster, new, accepted)
             .await?;
-        database.map_or(Ok(()), DatabaseCopy::run_or_undo)?;
-        destination.keep();
-        Ok(())
+        self.finish()
     }
 }
 

@@ -3,18 +3,15 @@
 
 use std::path::Path;
 
-use quorate_consensus_api::{
-    ClusterName, GroupId, Identity, Incarnation, NodeId, StartError, StateMachine, StoreId,
-};
-use quorate_node::internal::{History, HistoryError, NewLog, Restore, Until, run_on_thread};
-use quorate_node::{EngineKind, NewCluster};
-use quorate_storage_file::{SharedFileLog, StoppedLog};
+use quorate_consensus_api::{GroupId, NodeId, StateMachine};
+use quorate_node::EngineKind;
+use quorate_node::internal::{History, Until};
 
 use crate::offline::database::DatabaseCopy;
 use crate::offline::destination::Destination;
 use crate::offline::error::OfflineError;
+use crate::offline::group_destination::GroupDestination;
 use crate::offline::new_member::NewMember;
-use crate::offline::replaced_log::ReplacedLog;
 
 /// Restores a past state into a data directory, for a program that has the state machine.
 ///
@@ -32,16 +29,10 @@ pub async fn restore_until<S: StateMachine>(
     member: &NewMember,
     machine: S,
 ) -> Result<S, OfflineError> {
-    let new = new_log(&history, member, engine)?;
-    let member = member.clone();
-    on_thread(move || {
-        let restore = Restore::new(history, until, new)?;
-        let (destination, log) = Destination::open(&member, engine)?;
-        let machine = restore.replay(log, machine)?;
-        destination.keep();
-        Ok(machine)
-    })
-    .await
+    let destination = Destination::begin(&member.directory, None)?;
+    destination
+        .restore(history, until, engine, member, machine)
+        .await
 }
 
 /// Restores a past state into a data directory, for a tool that lacks the state machine.
@@ -58,35 +49,25 @@ pub async fn restore_until_deferred(
     member: &NewMember,
     database: Option<&DatabaseCopy>,
 ) -> Result<(), OfflineError> {
-    let new = new_log(&history, member, engine)?;
-    let member = member.clone();
-    let database = database.cloned();
-    on_thread(move || {
-        let restore = Restore::new(history, until, new)?;
-        check_database(&restore, database.as_ref())?;
-        let (destination, log) = Destination::open(&member, engine)?;
-        restore.defer(log)?;
-        database
-            .as_ref()
-            .map_or(Ok(()), DatabaseCopy::run_or_undo)?;
-        destination.keep();
-        Ok(())
-    })
-    .await
+    let destination = Destination::begin(&member.directory, database)?;
+    destination
+        .restore_deferred(history, until, engine, member)
+        .await
 }
 
 /// Restores a past state into one group of a stopped host, and leaves its other groups unchanged.
 ///
-/// **Removes the log of `group`** from the data directory `host`, and bootstraps the group anew,
-/// like [`restore_until_deferred`]. Call it for the host of each of the initial `members`, with the
+/// Replaces the log of `group` in the data directory `host`, and bootstraps the group anew, like
+/// [`restore_until_deferred`]. A copy of the old log stays in the subdirectory
+/// `replaced-group-GROUP.N`. Call it for the host of each of the initial `members`, with the
 /// same history. The group gets a new cluster ID, and refuses its old replicas. To restore from the
 /// host's own log, open a copy of its directory as the history.
 ///
 /// Never restore a group of partitions: their logs have no common position.
 ///
 /// # Errors
-/// [`OfflineError`] with the cause. The old log is removed only after the entries of the history
-/// have been read. After a later failure, repeat the call before you start the host.
+/// [`OfflineError`] with the cause, such as a history of another group or cluster. The host then
+/// has its old log, or refuses to start until the call is repeated.
 pub async fn restore_group_until(
     history: impl History + 'static,
     until: Until,
@@ -94,81 +75,8 @@ pub async fn restore_group_until(
     members: &[NodeId],
     database: Option<&DatabaseCopy>,
 ) -> Result<(), OfflineError> {
-    if group == GroupId::ZERO {
-        let problem = "keeps its group 0, whose log identifies the host; restore that group into a new cluster";
-        return Err(OfflineError::directory(host, problem));
-    }
-    let host = StoppedLog::locate(host).unwrap_or_else(|| host.to_owned());
-    let identity = identity_of(&host)?;
-    let cluster = NewCluster {
-        name: identity.cluster.to_string(),
-        members: members.to_vec(),
-    };
-    let new = NewLog::new(&cluster, identity.node, identity.engine)?;
-    let database = database.cloned();
-    on_thread(move || {
-        let restore = Restore::new(history, until, new)?;
-        check_database(&restore, database.as_ref())?;
-        restore.defer(ReplacedLog::new(
-            SharedFileLog::open(host)?,
-            &identity,
-            group,
-        )?)?;
-        Ok(database
-            .as_ref()
-            .map_or(Ok(()), DatabaseCopy::run_or_undo)?)
-    })
-    .await
-}
-
-/// Returns the identity of the stopped host in `directory`.
-fn identity_of(directory: &Path) -> Result<Identity, OfflineError> {
-    let log = StoppedLog::open(directory)?;
-    let engine = crate::offline::engine_named(log.engine_name());
-    let (Some(cluster), Some(engine)) = (ClusterName::new(log.cluster()), engine) else {
-        let problem = "holds a log of an engine that this program was built without";
-        return Err(OfflineError::directory(directory, problem));
-    };
-    Ok(Identity {
-        cluster,
-        node: log.node(),
-        engine: engine.name,
-        store: StoreId::default(),
-        incarnation: Incarnation::default(),
-    })
-}
-
-/// Checks the name and the members of the new cluster, and describes the log of `member`.
-fn new_log(
-    history: &dyn History,
-    member: &NewMember,
-    engine: EngineKind,
-) -> Result<NewLog, OfflineError> {
-    if history.info().cluster.as_str() == member.cluster.name {
-        return Err(OfflineError::Log(StartError::Log {
-            node: member.node,
-            problem: "the new cluster needs another name than the old one: its members use the name to reject the old members".to_owned(),
-        }));
-    }
-    Ok(NewLog::new(&member.cluster, member.node, engine.name)?)
-}
-
-/// Checks that there is a usable database, if `restore` needs a database.
-fn check_database(
-    restore: &Restore<impl History>,
-    database: Option<&DatabaseCopy>,
-) -> Result<(), OfflineError> {
-    if database.is_none() && restore.needs_database() {
-        let problem =
-            "the source holds only the log of a state on disk; name its state directory, too";
-        return Err(HistoryError::Source(problem.to_owned()).into());
-    }
-    database.map_or(Ok(()), DatabaseCopy::check)
-}
-
-/// Runs `work` on another thread, because a state machine may block.
-async fn on_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, OfflineError> + Send + 'static,
-) -> Result<T, OfflineError> {
-    run_on_thread(work).await.map_err(HistoryError::State)?
+    let destination = GroupDestination::new(host, group)?;
+    destination.check_source(history.info())?;
+    let restored = destination.restore(history, until, members, database);
+    restored.await.map(drop)
 }

@@ -193,6 +193,7 @@ mod owner;
 mod reader;
 mod recovery;
 mod replacement;
+mod restore_mark;
 mod scrub;
 mod shared;
 #[cfg(any(test, feature = "test-disks"))]

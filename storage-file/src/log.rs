@@ -20,6 +20,7 @@ use crate::format::operation::LogId;
 use crate::format::stop_file::StopFile;
 use crate::io_thread::{IoThread, catch_panic};
 use crate::reader::FileReader;
+use crate::restore_mark;
 use crate::scrub::{Scrub, Target};
 use crate::snapshots::{FileSnapshots, SnapshotDirectory};
 use crate::startup;
@@ -58,7 +59,7 @@ impl FileLog {
     ///
     /// # Errors
     /// [`StorageError::Locked`] if another process has the log open; [`StorageError::Io`] if the
-    /// directory cannot be created.
+    /// directory cannot be created, or if a restore into it is incomplete.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         Self::open_with_config(path, FileLogConfig::default())
     }
@@ -75,6 +76,7 @@ impl FileLog {
         let path = path.as_ref();
         let directory = RealFolder::open_with(path, config.owner_only)
             .map_err(StorageError::io("cannot create the directory", path))?;
+        restore_mark::check_all(path)?;
         Self::open_in_with_config(Arc::new(directory), config)
     }
 

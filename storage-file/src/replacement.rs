@@ -156,17 +156,21 @@ pub(crate) fn interrupted(directory: &Path) -> StorageError {
     StorageError::io("cannot open", directory)(io::Error::other(problem))
 }
 
-/// Moves the files of a log durably. They keep their file numbers, so the log is no copy.
-fn move_log(from: &Path, to: &Path) -> io::Result<()> {
+/// Returns whether `name` is a file or a subdirectory of a log, apart from its lock.
+pub fn is_log_file(name: &str) -> bool {
     let fixed = [
         identity::FILE,
         copy_guard::FILE,
         stop_file::FILE,
         snapshots::DIRECTORY,
     ];
-    let is_of_log = |name: &str| fixed.contains(&name) || segment::seq_of(name).is_some();
+    fixed.contains(&name) || segment::seq_of(name).is_some()
+}
+
+/// Moves the files of a log durably. They keep their file numbers, so the log is no copy.
+fn move_log(from: &Path, to: &Path) -> io::Result<()> {
     for file in fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()? {
-        if file.file_name().to_str().is_some_and(is_of_log) {
+        if file.file_name().to_str().is_some_and(is_log_file) {
             quorate_durable::rename(&file.path(), &to.join(file.file_name()))?;
         }
     }

@@ -22,7 +22,7 @@ use crate::log::FileLog;
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};
 use crate::startup::{set_aside, validation};
-use crate::{recovery, replacement, snapshots};
+use crate::{recovery, replacement, restore_mark, snapshots};
 
 const READ_ONLY: StorageError = StorageError::Unsupported {
     what: "this log is open only for reading",
@@ -47,7 +47,8 @@ impl StoppedLog {
     /// holds a log, its subdirectory `log`. Returns `None` if neither holds a log.
     pub fn locate(path: &Path) -> Option<PathBuf> {
         let is_log_file = |name: &str| {
-            [identity::FILE, replacement::NEXT].contains(&name) || segment::seq_of(name).is_some()
+            [identity::FILE, replacement::NEXT, restore_mark::FILE].contains(&name)
+                || segment::seq_of(name).is_some()
         };
         let holds_log = |path: &&PathBuf| {
             fs::read_dir(path)
@@ -73,6 +74,7 @@ impl StoppedLog {
     /// holds no log, or if the owner is unreadable.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let path = path.as_ref();
+        restore_mark::check_log(path)?;
         let directory = Arc::new(ReadOnlyFolder::new(path.to_owned()));
         let log = FileLog::open_in_with_config(directory.clone(), FileLogConfig::default())?;
         if !validation::exists(&*directory)? {

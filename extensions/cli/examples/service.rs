@@ -4,7 +4,8 @@
 //!
 //! `service CLUSTER ID` starts an initial member, `service CLUSTER ID join` a node that waits to be
 //! added, and `service CLUSTER ID restore OLD` bootstraps the cluster from a backup of the cluster
-//! `OLD`.
+//! `OLD`. `service CLUSTER ID alone` starts the first node after a restore or a recovery into its
+//! directory.
 
 use std::env::{args, var};
 use std::error::Error;
@@ -48,7 +49,7 @@ impl Queryable for Counter {
 async fn main() -> Result<(), Box<dyn Error>> {
     let words: Vec<String> = args().skip(1).collect();
     let [cluster, id, mode @ ..] = &words[..] else {
-        return Err("usage: service CLUSTER ID [join | restore OLD]".into());
+        return Err("usage: service CLUSTER ID [join | alone | restore OLD]".into());
     };
     let id: u64 = id.parse()?;
     let first_port: u64 = var("PORT").map_or(Ok(7000), |port| port.parse())?;
@@ -71,7 +72,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .begin::<Raft, _, _>(old_cluster, [1, 2, 3], id, log, Counter::default)
             .await;
     }
-    let builder = Node::builder(cluster, id, [1, 2, 3], state)
+    let members = if mode == ["alone"] {
+        vec![id]
+    } else {
+        vec![1, 2, 3]
+    };
+    let builder = Node::builder(cluster, id, members, state)
         .engine::<Raft>()
         .storage(log()?)
         .transport(

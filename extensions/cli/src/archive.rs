@@ -5,22 +5,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate::admin::AdminClient;
-use quorate::archive::{
-    Archive, ArchiveRange, ArchiveSurvey, Archiver, ArchiverConfig, ArchiverEvent,
-};
+use quorate::archive::{Archive, ArchiveRange, ArchiveSurvey, ArchiverConfig};
 use quorate::internal::byte_size;
 use quorate::machine::LogTime;
-use quorate::offline::{History, Loss, Until};
+use quorate::offline::{History, Until};
 use quorate_program::{Explanation, duration};
 use serde_json::{Value, json};
 
-use crate::backup::{interruption, spinner, with_spinner};
-use crate::console::{print, try_print};
+use crate::backup::spinner;
+use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::text::{printable, table};
-use crate::{exit_code, restore};
+use crate::{archiver, exit_code};
 
 /// The options of `archive`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -41,7 +38,8 @@ pub(crate) struct Settings {
     /// Write nothing: verify every file, and exit with 3 if a file is damaged or missing
     #[arg(long, group = "action")]
     check: bool,
-    /// Make the cluster stop reporting the lag of archivers that no longer run. Changes no file
+    /// Make the cluster stop reporting past gaps, and the lag of archivers that no longer run.
+    /// Changes no file
     #[arg(long, group = "action", conflicts_with = "directory")]
     forget: bool,
 }
@@ -61,53 +59,19 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<ExitCo
             let is_intact = survey(directory, settings.check, options)?;
             return Ok(exit_code::of_check(is_intact || settings.list));
         }
-        Some(directory) => follow(directory, settings, options).await?,
+        Some(directory) => {
+            let mut config = ArchiverConfig::default();
+            config.keep = settings.keep.unwrap_or(config.keep);
+            config.lag_max = settings.lag_max.unwrap_or(config.lag_max);
+            archiver::run(directory, config, options).await?;
+        }
         None => forget(options).await?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Executes `restore` with the directory of an archive.
-pub(crate) async fn restore(
-    settings: &restore::Settings,
-    options: &Options,
-) -> Result<(), Failure> {
-    let mut archive = Archive::open(&settings.file).map_err(Explanation::from)?;
-    // The first use of a base verifies it, which takes long.
-    let verifying = async { archive.base(settings.until.unwrap_or_default()) };
-    let verified = with_spinner("the base is verified", verifying).await;
-    let base = verified.map_err(Explanation::from)?;
-    if let Some(service) = &options.signature {
-        base.check_service(service).map_err(Explanation::from)?;
-    }
-    let skipped = |fault| format!("a damaged base is skipped, and an older base is used: {fault}");
-    let mut warnings: Vec<String> = archive.skipped_bases().map(skipped).collect();
-    let warn = |loss: &Loss| {
-        warnings.extend(early_end(loss, settings.until));
-        warnings
-    };
-    restore::from_history(archive, warn, settings, options).await
-}
-
-/// Returns the warning for a time after the last entry. It is no error, because an idle cluster
-/// writes no entries.
-fn early_end(loss: &Loss, until: Option<Until>) -> Option<String> {
-    let time = until.filter(|until| matches!(until, Until::Time(_)))?;
-    (loss.entries == 0 && loss.unreadable.is_none()).then(|| {
-        format!(
-            "the archive ends at {}, before {time}; any writes between these times are missing",
-            Until::Time(loss.state_time)
-        )
-    })
-}
-
-fn admin(options: &Options) -> Result<AdminClient, Failure> {
-    let credentials = options.credentials.read()?;
-    Ok(options.admin(&options.endpoints()?, &credentials))
-}
-
 async fn forget(options: &Options) -> Result<(), Failure> {
-    let forgotten = admin(options)?.forget_archives().await;
+    let forgotten = archiver::admin(options)?.forget_archives().await;
     forgotten.map_err(Failure::of_change)?;
     let text = if options.json {
         format!("{}\n", options.json_in_group(json!({ "forgotten": true })))
@@ -115,60 +79,6 @@ async fn forget(options: &Options) -> Result<(), Failure> {
         options.text_in_group("The cluster now monitors only the archivers that run.\n")
     };
     print(&text).map_err(Failure::after_change)
-}
-
-/// Runs the archiver until a signal arrives.
-async fn follow(directory: &Path, settings: &Settings, options: &Options) -> Result<(), Failure> {
-    let mut config = ArchiverConfig::default();
-    config.keep = settings.keep.unwrap_or(config.keep);
-    config.lag_max = settings.lag_max.unwrap_or(config.lag_max);
-    let stop = interruption()
-        .map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
-    let archiver = Archiver::open(directory, admin(options)?, config).await;
-    let archiver = archiver.map_err(Explanation::from)?;
-    let bar = spinner("the archiver connects");
-    let mut last_archived = None;
-    let show = |event: ArchiverEvent| {
-        if matches!(event, ArchiverEvent::Archived { .. }) {
-            last_archived = Some(event.clone());
-        }
-        bar.set_message(event.to_string());
-        if !event.is_progress() {
-            bar.suspend(|| print_event(&event, options));
-        }
-    };
-    let result = archiver.run(stop, show).await;
-    bar.finish_and_clear();
-    if let Some(event) = &last_archived {
-        print_event(event, options);
-    }
-    Ok(result.map_err(Explanation::from)?)
-}
-
-/// Prints a line for `event`. The archive matters more than its log, so an error is ignored.
-fn print_event(event: &ArchiverEvent, options: &Options) {
-    let line = if options.json {
-        options.json_in_group(event_json(event)).to_string()
-    } else {
-        options.text_in_group(&event.to_string())
-    };
-    let _ = try_print(&format!("{line}\n"));
-}
-
-fn event_json(event: &ArchiverEvent) -> Value {
-    match event {
-        ArchiverEvent::Following { address } => json!({ "event": "following", "address": address }),
-        ArchiverEvent::Archived { index, time } => {
-            json!({ "event": "archived", "index": index.0, "log_time_ms": time.0 })
-        }
-        ArchiverEvent::BaseTaken { index, state_bytes } => {
-            json!({ "event": "base", "index": index.0, "state_bytes": state_bytes })
-        }
-        ArchiverEvent::Gap { after } => json!({ "event": "gap", "after": after.0 }),
-        ArchiverEvent::Pruned { bases } => json!({ "event": "pruned", "bases": bases }),
-        ArchiverEvent::Retrying { cause } => json!({ "event": "retrying", "cause": cause }),
-        other => json!({ "event": "other", "text": other.to_string() }),
-    }
 }
 
 /// Prints the ranges and the faults of an archive. Returns whether it has no fault.
@@ -212,6 +122,7 @@ fn survey(directory: &Path, reads_all: bool, options: &Options) -> Result<bool, 
         print(&format!("{json}\n"))?;
     } else {
         let name = printable(&directory.display().to_string());
+        let cluster = printable(cluster);
         let head = format!("{name}: archive of cluster {cluster}, with cluster ID {id}");
         print(&format!("{head}\n\n{}", survey_text(&survey, reads_all)))?;
     }

@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
-use quorate::internal::program_name;
+use quorate::internal::{path_word, program_name};
 use quorate_durable::internal::{PIECE_BYTES, store_paced};
 use quorate_program::{Explain, Explanation};
 use serde_json::{Value, json};
@@ -343,12 +343,11 @@ fn restore_command(file: &Path, endpoints: &str) -> String {
     format!(
         "{} restore {} --endpoint {endpoints}",
         program_name(),
-        file.display()
+        path_word(file)
     )
 }
 
-/// Returns a backup's metadata as the output of a command. A backup does not record its group, so
-/// `group` is known only when the backup is taken.
+/// Returns a backup's metadata as the output of a command. `group` is that of `--group`.
 fn description(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Options) -> String {
     match (options.json, group) {
         (false, None) => text(info, file),
@@ -383,6 +382,8 @@ pub(crate) fn json(info: &BackupInfo, file: &Path) -> Value {
     json!({
         "file": file.display().to_string(),
         "cluster": cluster.as_str(),
+        "source_group": info.group.map(|group| group.0),
+        "is_local": info.is_local,
         "engine": engine,
         "service": service,
         "index": index.0,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
-use quorate::internal::check_directory_cluster;
+use quorate::internal::{check_directory_cluster, member_list};
 use quorate::offline::{EngineChange, change_member_engine};
 use quorate_program::{Explain, Explanation};
 use quorate_storage_file::StoppedLog;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::console::print;
 use crate::failure::Failure;
-use crate::new_member::list;
+
 use crate::options::Options;
 use crate::restore;
 use crate::text::printable_lines;
@@ -87,7 +87,7 @@ fn done_text(change: &EngineChange, engine: EngineKind) -> String {
          1. Run this command on each member ({}). Each must print the fingerprint {fingerprint:032x}.\n\
          2. Configure the engine {engine}, also for future members, and start the members. The cluster serves once all voters have started.\n\
          3. Then delete the copies, and the old log in {}.",
-        list(&members),
+        member_list(&members),
         change.old_log.display()
     )
 }

@@ -40,7 +40,8 @@ fn adapt(command: clap::Command) -> Option<clap::Command> {
             .mut_arg("into", |into| {
                 into.required(true).help("The data directory of the new member, on this machine. It must be empty or missing")
             })
-            .mut_arg("replace_in_host", refused::<PathBuf>),
+            .mut_arg("replace_in_host", refused::<PathBuf>)
+            .mut_arg("source_group", refused::<u32>),
         "recover" => command
             .mut_arg("replace_in_host", refused::<PathBuf>)
             .mut_arg("state", refused::<PathBuf>)

@@ -27,6 +27,7 @@
 //! | `console`, `text`, `failure`, `exit_code` | print results and errors |
 
 mod archive;
+mod archiver;
 mod backup;
 #[cfg(feature = "standalone")]
 mod bench;

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
-use quorate::internal::{check_initial_member, check_new_name, program_name};
-use quorate::offline::{NewMember, check_empty};
+use quorate::host::GroupId;
+use quorate::internal::{
+    check_initial_member, check_new_name, member_list, path_word, program_name, shell_word,
+};
+use quorate::offline::NewMember;
 use quorate_program::Explanation;
-use quorate_storage_file::StoppedLog;
-use quorate_storage_file::internal::shell_word;
 use serde_json::{Value, json};
 
 use crate::options::{Options, ServiceKind, node_id};
@@ -28,7 +29,7 @@ pub(crate) struct NewMemberOptions {
     )]
     pub(crate) into: Option<PathBuf>,
     /// Instead of a new cluster: the data directory of a stopped host, in which the log of --group
-    /// is deleted and replaced. The host's other groups stay unchanged
+    /// is set aside and replaced. The host's other groups stay unchanged
     #[arg(
         long,
         value_name = "DIR",
@@ -67,13 +68,6 @@ impl NewMemberOptions {
         );
         check_initial_member(&member, "--id")?;
         check_new_name(&member, old_name)?;
-        // The restore or the recovery judges an existing log, which an interrupted attempt may have
-        // left.
-        if let Some(into) = &self.into
-            && StoppedLog::locate(into).as_deref() != Some(directory)
-        {
-            check_empty(into)?;
-        }
         Ok(member)
     }
 }
@@ -89,21 +83,22 @@ pub(crate) fn check_no_group(options: &Options) -> Result<(), Explanation> {
     }
 }
 
-/// Formats `ids` as the value of `--initial-members`.
-pub(crate) fn list(ids: &[NodeId]) -> String {
-    ids.iter()
-        .map(NodeId::to_string)
-        .collect::<Vec<_>>()
-        .join(",")
+/// Returns the group that `--replace-in-host` replaces.
+pub(crate) fn replaced_group(options: &Options) -> Result<GroupId, Explanation> {
+    options.group.map(GroupId).ok_or_else(|| {
+        Explanation::new("--replace-in-host replaces one group of a host")
+            .with_remedy("name the group with --group")
+    })
 }
 
 /// Returns the text that reports a new member with the entries up to `last`, and says how to go on.
-/// `state` is its state directory.
+/// `state` is its state directory, and `others` has the commands of the other initial members.
 pub(crate) fn done_text(
     member: &NewMember,
     engine: EngineKind,
     last: u64,
     state: Option<&Path>,
+    others: &str,
     options: &Options,
 ) -> String {
     let name = &member.cluster.name;
@@ -113,7 +108,7 @@ pub(crate) fn done_text(
         None => settings_to_give(member, engine, state),
     };
     printable_lines(&format!(
-        "Done: {directory} holds the log of node {} of cluster {name}, with every entry up to {last}.\n{}\n\
+        "Done: {directory} holds the log of node {} of cluster {name}, with every entry up to {last}.{others}\n{}\n\
          `{} status` must then show a log up to entry {last} or later. If it shows less, the service has opened another directory.",
         member.node,
         member.next_steps(engine, &start, &join),
@@ -135,7 +130,7 @@ fn settings_to_give(
         "give the service the cluster name {name}, the node ID {}, the initial members {}, the engine {}{state} and the log directory \
          {}.",
         member.node,
-        list(&member.cluster.members),
+        member_list(&member.cluster.members),
         engine.name,
         member.directory.display()
     );
@@ -154,7 +149,7 @@ fn serve_commands(
     service: ServiceKind,
 ) -> (String, String) {
     let program = program_name();
-    let data = shell_word(&service.data_directory(&member.directory).to_string_lossy());
+    let data = path_word(service.data_directory(&member.directory));
     let name = shell_word(&member.cluster.name);
     let members = member.cluster.members.iter();
     let peers: Vec<_> = members.map(|id| format!("{id}=HOST:PORT")).collect();

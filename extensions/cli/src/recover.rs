@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use quorate::host::GroupId;
 use quorate::internal::{
-    RecoveryInternals, acceptance_flags, check_survivor_cluster, nothing_done,
+    Destination, RecoveryInternals, acceptance_flags, check_survivor_cluster, commands_of_others,
+    member_list, nothing_done, path_word, program_name,
 };
-use quorate::offline::{DatabaseCopy, Loss, OfflineError, Survivor, Until};
+use quorate::offline::{DatabaseCopy, Loss, NewMember, OfflineError, Survivor, Until};
 use quorate::storage::StorageError;
 use quorate::{NodeId, StartError};
 use quorate_program::{Explain, Explanation};
@@ -22,7 +23,7 @@ use crate::failure::Failure;
 use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
 use crate::text::printable_lines;
-use crate::until::{self, PastState};
+use crate::until::{self, ReplacedGroup, WithProgress};
 
 /// The subdirectory for a state on disk, in a data directory whose log is in a subdirectory too.
 const STATE: &str = "state";
@@ -62,7 +63,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     if settings.until.is_some() || is_group || settings.new.replace_in_host.is_some() {
         return recover_until(survivor, settings, options).await;
     }
-    let mut json = describe(&survivor);
+    let json = describe(&survivor);
     let description = printable_lines(&survivor.to_string());
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
         let description = description + &stop_advice(&survivor, settings);
@@ -78,19 +79,23 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         .new
         .member(survivor.cluster(), &log, survivor.node())?;
     let database = state.as_ref().map(|(from, to)| DatabaseCopy::new(from, to));
-    let recovered = survivor
-        .unsafe_bootstrap_deferred(&member, accepted, database.as_ref())
-        .await;
-    recovered.map_err(Explanation::from)?;
+    let destination = Destination::begin_within(into, &log, database.as_ref());
+    let recovering = destination
+        .map_err(Explanation::from)?
+        .recover(&survivor, &member, accepted);
+    recovering.await.map_err(Explanation::from)?;
     let state = state.as_ref().map(|(_, to)| to.as_path());
-    json["new"] = new_member::done_json(&member, engine, state);
-    let text = description + &new_member::done_text(&member, engine, last, state, options);
-    print(&if options.json {
-        format!("{json}\n")
-    } else {
-        text
-    })
-    .map_err(Failure::after_change)
+    let group = survivor.group().map(|group| format!(" --group {group}"));
+    let command = format!(
+        "{}{} recover {}",
+        program_name(),
+        group.unwrap_or_default(),
+        path_word(&settings.directory)
+    );
+    let others = settings.commands_of_others(command, &member, into, accepted);
+    let text = description + &new_member::done_text(&member, engine, last, state, &others, options);
+    let new = new_member::done_json(&member, engine, state);
+    until::print_done(&text, json, new, options)
 }
 
 /// Opens the survivor in `directory`, or its group `--group`.
@@ -115,44 +120,99 @@ async fn recover_until(
     settings: &Settings,
     options: &Options,
 ) -> Result<(), Failure> {
-    let loss = survivor.loss(settings.until.unwrap_or_default());
-    let loss = loss.map_err(Explanation::from)?;
-    let description = describe_loss(&survivor, &loss, settings);
-    let mut json = describe(&survivor);
-    json["loss"] = until::loss_json(&loss);
     let host = settings.new.replace_in_host.as_ref();
-    let destination = host.or(settings.new.into.as_ref());
-    let (Some(destination), Some(accepted)) = (destination, &settings.accept_loss_of) else {
+    let target = host.or(settings.new.into.as_ref());
+    let (Some(target), Some(accepted), false) =
+        (target, &settings.accept_loss_of, is_of_etcd(&survivor))
+    else {
+        let (loss, description, json) = find_loss(&survivor, settings)?;
+        if target.is_some() {
+            check_not_of_etcd(&survivor, Some(&loss))?;
+        }
         let remedy = etcd_remedy(&survivor, Some(&loss));
         let remedy = remedy.unwrap_or_else(|| complete_command(&survivor, &loss, settings));
         return print_nothing_done(&printable_lines(&description), &remedy, json, options);
     };
-    check_not_of_etcd(&survivor, Some(&loss))?;
     survivor
         .check_acceptance(accepted)
         .map_err(Explanation::from)?;
-    let (log, state) = settings.layout(&survivor, destination, options)?;
+    let (log, state) = settings.layout(&survivor, target, options)?;
     // A log that holds the whole state can also reach the positions that the database has passed.
     let copied = state.as_ref().filter(|_| survivor.log().needs_database());
-    let past = PastState {
-        database: copied.map(|(from, to)| DatabaseCopy::new(from, to)),
-        state: state.as_ref().map(|(_, to)| to.as_path()),
-        history: survivor,
-        loss,
-        description,
-        json,
-        options,
-    };
-    let survivor = &past.history;
-    if let Some(host) = host {
-        check_other_directory(survivor, host)?;
-        return past.into_host(host, &settings.new).await;
+    let database = copied.map(|(from, to)| DatabaseCopy::new(from, to));
+    let state = state.as_ref().map(|(_, to)| to.as_path());
+    if host.is_some() {
+        return replace_in_host(
+            survivor,
+            target,
+            database.as_ref(),
+            state,
+            settings,
+            options,
+        )
+        .await;
     }
     let engine = survivor.engine();
     let member = settings
         .new
         .member(survivor.cluster(), &log, survivor.node())?;
-    past.into_cluster(&member, engine).await
+    let destination = Destination::begin_within(target, &log, database.as_ref());
+    let destination = destination.map_err(Explanation::from)?;
+    let (loss, description, json) = find_loss(&survivor, settings)?;
+    until::print_description(&description, options)?;
+    let command = recover_command(&settings.directory, survivor.group(), loss.from);
+    let history = WithProgress::new(survivor);
+    let restoring = destination.restore_deferred(history, loss.from.into(), engine, &member);
+    restoring.await.map_err(Explanation::from)?;
+    let others = settings.commands_of_others(command, &member, target, accepted);
+    let last = loss.last_kept().0;
+    let text = new_member::done_text(&member, engine, last, state, &others, options);
+    let new = new_member::done_json(&member, engine, state);
+    until::print_done(&text, json, new, options)
+}
+
+/// Replaces the log of the survivor's group in the directory `host`. `state` is the new directory
+/// of a state on disk.
+async fn replace_in_host(
+    survivor: Survivor,
+    host: &Path,
+    database: Option<&DatabaseCopy>,
+    state: Option<&Path>,
+    settings: &Settings,
+    options: &Options,
+) -> Result<(), Failure> {
+    check_other_directory(&survivor, host)?;
+    let group = new_member::replaced_group(options)?;
+    let destination = until::open_host(host, group).await?;
+    if options.cluster.is_empty() {
+        check_survivor_cluster(&survivor, destination.cluster())?;
+    }
+    let (loss, description, json) = find_loss(&survivor, settings)?;
+    until::print_description(&description, options)?;
+    let members = &settings.new.initial_members;
+    let history = WithProgress::new(survivor);
+    let restoring = destination.restore(history, loss.from.into(), members, database);
+    let old_log = restoring.await.map_err(Explanation::from)?;
+    let replaced = ReplacedGroup {
+        host,
+        group,
+        members,
+        state,
+        old_log: old_log.as_deref(),
+    };
+    replaced.print(&loss, json, options)
+}
+
+/// Returns what `--until` loses, with its description as text and as a JSON object.
+fn find_loss(
+    survivor: &Survivor,
+    settings: &Settings,
+) -> Result<(Loss, String, Value), Explanation> {
+    let loss = survivor.loss(settings.until.unwrap_or_default())?;
+    let description = describe_loss(survivor, &loss, settings);
+    let mut json = describe(survivor);
+    json["loss"] = until::loss_json(&loss);
+    Ok((loss, description, json))
 }
 
 /// Describes the survivor, and what `loss` means for acknowledged writes.
@@ -192,7 +252,7 @@ fn stop_advice(survivor: &Survivor, settings: &Settings) -> String {
 /// Returns the command that accepts `loss`. Scripts read the store ID from its last word.
 fn complete_command(survivor: &Survivor, loss: &Loss, settings: &Settings) -> String {
     let command = recover_command(&settings.directory, survivor.group(), loss.from);
-    let members = new_member::list(survivor.log().membership().voters());
+    let members = member_list(survivor.log().membership().voters());
     if survivor.group().is_some_and(|group| group != GroupId::ZERO) {
         let store = survivor.log().store();
         return format!(
@@ -244,7 +304,7 @@ fn check_other_directory(survivor: &Survivor, host: &Path) -> Result<(), Explana
         return Ok(());
     }
     Err(
-        Explanation::new("--replace-in-host would delete the log that is recovered")
+        Explanation::new("--replace-in-host would replace the log that is recovered")
             .with_remedy("copy the directory with `cp -a`, and recover from the copy"),
     )
 }
@@ -253,6 +313,27 @@ fn check_other_directory(survivor: &Survivor, host: &Path) -> Result<(), Explana
 type StateDirectories = (PathBuf, PathBuf);
 
 impl Settings {
+    /// Returns the lines with the commands of the other initial members. `command` names the
+    /// survivor and the end.
+    fn commands_of_others(
+        &self,
+        command: String,
+        member: &NewMember,
+        into: &Path,
+        accepted: &str,
+    ) -> String {
+        let state = match (&self.state, &self.state_into) {
+            (Some(from), Some(to)) => format!(
+                " --state {} --state-into {}",
+                path_word(from),
+                path_word(to)
+            ),
+            _ => String::new(),
+        };
+        let command = command + &state + " --accept-loss-of " + accepted.trim();
+        commands_of_others(member, &command, into, "--id")
+    }
+
     /// Returns the directory of the new log, and the directories of a state on disk. `into` gets
     /// the layout of the service, or else that of the survivor's directory.
     fn layout(

@@ -99,16 +99,9 @@ async fn execute(
         Command::Partitions(settings) => return crate::partitions::run(settings, options).await,
         Command::ChangeEngine(settings) => change_engine::run(settings, options).await?,
         Command::Recover(settings) => recover::run(settings, options).await?,
-        Command::Restore(settings) if settings.file.is_dir() => {
-            archive::restore(settings, options).await?;
+        Command::Restore(settings) if settings.is_offline() => {
+            restore::run(settings, options).await?;
         }
-        Command::Restore(settings) if settings.new.replace_in_host.is_some() => {
-            restore::into_host(settings, options).await?;
-        }
-        Command::Restore(settings) => match &settings.new.into {
-            Some(into) => restore::into_directory(settings, into, options).await?,
-            None => return execute_on_cluster(command, options).await,
-        },
         _ => return execute_on_cluster(command, options).await,
     }
     Ok(ExitCode::SUCCESS)

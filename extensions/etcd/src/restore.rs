@@ -9,7 +9,7 @@ use std::path::Path;
 
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
-use quorate::internal::{NamedBackup, byte_size};
+use quorate::internal::{Destination, RestoreSource, ServiceSignature, byte_size};
 use quorate::offline::{NewMember, Until, check_empty, replay};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_consensus_api::ClusterName;
@@ -20,7 +20,8 @@ use crate::flags::{EngineChoice, RestoreFlags, Settings};
 use crate::lifecycle::{DataDirectory, Origin};
 use crate::wal_directory;
 
-/// Fills the data directory of a member of the new cluster. The directory must be missing or empty.
+/// Fills the data directory of a member of the new cluster. The directory must be missing or empty,
+/// or hold an interrupted restore.
 ///
 /// # Errors
 /// A message that describes the fault in the snapshot or the flags. The directory is left as it
@@ -34,8 +35,14 @@ pub async fn restore(
     let given = Origin::from_flags(settings)?;
     let existed = settings.data.exists();
     let directory = DataDirectory::open(data, &settings.log)?;
-    check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
-    check_empty(&settings.log).map_err(|error| format!("--wal-dir: {error}"))?;
+    let is_repeated = directory.restoring().exists();
+    if !is_repeated {
+        check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
+    }
+    // The interrupted attempt may have had another --wal-dir.
+    if !is_repeated || !wal_directory::is_own(data, &settings.log) {
+        check_empty(&settings.log).map_err(|error| format!("--wal-dir: {error}"))?;
+    }
     let restore = Restore {
         file,
         settings,
@@ -44,7 +51,10 @@ pub async fn restore(
         directory: &directory,
     };
     let state = restore.run().await.inspect_err(|_| {
-        directory.discard_restore();
+        // The mark stays with a file that cannot be removed, and after an interrupted attempt.
+        if directory.discard_restore().is_ok() && !is_repeated {
+            let _ = fs::remove_file(directory.restoring());
+        }
         if !existed {
             let _ = fs::remove_dir(data);
         }
@@ -76,6 +86,9 @@ struct Restore<'a> {
 impl Restore<'_> {
     /// Fills the directory, and returns the restored state.
     async fn run(&self) -> Result<State, Explanation> {
+        drop(self.create_backup()?);
+        self.directory.discard_restore()?;
+        wal_directory::check(&self.settings.data, &self.settings.log)?;
         match self.flags.until {
             None if !self.file.is_dir() => match self.convert() {
                 Err(_) if self.is_plain_backup().await => self.convert_past_state(Until::End)?,
@@ -88,7 +101,6 @@ impl Restore<'_> {
         }
         let (origin, state) = self.create_log(&self.directory.log()).await?;
         self.directory.save_origin(&origin)?;
-        wal_directory::check(&self.settings.data, &self.settings.log)?;
         fs::remove_file(self.directory.restoring()).map_err(|error| self.write_error(&error))?;
         self.directory.sync()?;
         Ok(state)
@@ -130,23 +142,14 @@ impl Restore<'_> {
     fn convert_past_state(&self, until: Until) -> Result<(), Explanation> {
         // The log shows the progress.
         Logging::new(LogFormat::from_environment()?).init();
-        let replay = replay(self.file).from(until).until(until);
+        let mut source = RestoreSource::open(self.file)?;
+        let loss = source.loss(Some(until), Some(&ServiceSignature::of::<State>()))?;
+        drop(source);
+        let end = loss.from;
+        println!("{loss}\nGive --until {end} for the other members.");
+        let replay = replay(self.file).from(end).until(end);
         let replay = replay.open(State::default())?;
         let info = replay.info().clone();
-        let end = replay.position();
-        println!("The state is that before {end}. Give --until {end} for the other members.");
-        if end.index <= info.last {
-            println!(
-                "The commands from {end} to entry {} are left out.",
-                info.last
-            );
-        }
-        if end.index > info.committed.next() {
-            println!(
-                "The entries after {} take effect, though this member does not know them to be committed.",
-                info.committed
-            );
-        }
         if self.flags.revision_bump == 0 {
             eprintln!(
                 "quorate-etcd: later revisions will be used again, so watchers and caches may miss changes; \
@@ -199,8 +202,10 @@ impl Restore<'_> {
             EngineChoice::Paxos => EngineKind::of::<Paxos>(),
         };
         let opened = OpenBackup::open(self.open_backup().await?).await;
-        let backup = NamedBackup::new(self.file.display().to_string(), opened)?;
-        let state = backup.restore(engine, &member, State::default()).await?;
+        let source = RestoreSource::backup(self.file.display().to_string(), opened)?;
+        let destination = Destination::begin(path, None).map_err(|error| error.to_string())?;
+        let restoring = source.restore(Until::End, destination, engine, &member, State::default());
+        let state = restoring.await?;
         Ok((origin, state))
     }
 

@@ -9,7 +9,7 @@ use quorate_durable::Access;
 use quorate_program::Explanation;
 
 /// The file in the data directory that names the log's directory, if that is elsewhere.
-const RECORD: &str = "wal-dir";
+pub const RECORD: &str = "wal-dir";
 
 /// Checks that the log of the data directory `data` is at `log`, unless there is no log yet.
 /// Records a `log` outside of `data`.
@@ -44,6 +44,12 @@ pub fn check(data: &Path, log: &Path) -> Result<(), Explanation> {
         );
     }
     Ok(update_record(data, log, previous)?)
+}
+
+/// Returns whether `log` is the usual or the recorded log of the data directory `data`.
+pub fn is_own(data: &Path, log: &Path) -> bool {
+    log == data.join("log")
+        || fs::read_to_string(data.join(RECORD)).is_ok_and(|path| Path::new(&path) == log)
 }
 
 /// Records `log` if it is outside of `data`, and otherwise removes the record. `previous` is the

@@ -82,7 +82,10 @@ impl<E: Engine> Driver<E> {
             HealthRequest::IsImpaired(response) => {
                 let _ = response.send(self.replica.is_impaired());
             }
-            HealthRequest::ReportArchive(report) => self.replica.record_archive(now, *report),
+            HealthRequest::ReportArchive(reported) => {
+                let (report, progress) = *reported;
+                self.replica.record_archive(now, report, progress);
+            }
             HealthRequest::ForgetArchives => self.replica.forget_archives(),
             HealthRequest::ReportOutbox(report) => {
                 self.metrics.outbox_reported(&report);

@@ -4,7 +4,7 @@ use quorate_consensus_api::internal::Padded;
 use quorate_consensus_api::{
     ChangePosition, ClusterId, Entry, Error, GroupId, Index, LogTime, StateMachine, wire,
 };
-use quorate_replica::internal::ArchiveReport;
+use quorate_replica::internal::{ArchiveProgress, ArchiveReport};
 
 use crate::handle::Node;
 use crate::handle::changes::ChangeError;
@@ -106,12 +106,16 @@ impl<S: StateMachine, D> Node<S, D> {
         }
     }
 
-    /// Passes an archiver's report to the health model.
+    /// Passes an archiver's report to the health model, and to the retention of the log.
     ///
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.
-    pub(crate) fn report_archive(&self, report: ArchiveReport) -> Result<(), Error> {
-        let request = HealthRequest::ReportArchive(Box::new(report));
+    pub(crate) fn report_archive(
+        &self,
+        report: ArchiveReport,
+        progress: ArchiveProgress,
+    ) -> Result<(), Error> {
+        let request = HealthRequest::ReportArchive(Box::new((report, progress)));
         self.shared.send(Request::Health(request))
     }
 

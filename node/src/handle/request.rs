@@ -8,7 +8,7 @@ use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{
     Entry, Error, Index, Membership, NodeId, SessionOp, StorageError, Time,
 };
-use quorate_replica::internal::RequestHeader;
+use quorate_replica::internal::{ArchiveProgress, ArchiveReport, RequestHeader};
 use quorate_replica::{AdminRequest, Health, MemberReport, ReadLevel, SessionAnswer, Upgrade};
 use tokio::sync::oneshot;
 
@@ -99,7 +99,7 @@ pub(crate) enum HealthRequest {
     /// Adds a check of the service, which runs until the service drops it.
     AddCheck(Weak<HealthCheckFn>),
     /// Records the report of an archiver.
-    ReportArchive(Box<quorate_replica::internal::ArchiveReport>),
+    ReportArchive(Box<(ArchiveReport, ArchiveProgress)>),
     /// Ends the monitoring of the archives.
     ForgetArchives,
     /// Records a report of the outbox's deliverer.

@@ -10,15 +10,15 @@ use quorate_consensus_api::{
     Error, Failure, GroupId, Index, LogStorage, NodeId, Queryable, SessionOp, StartError,
     StateMachine, StoreId,
 };
-use quorate_replica::internal::{ArchiveReport, Marker};
+use quorate_replica::internal::{ArchiveProgress, ArchiveReport, Marker};
 use quorate_replica::internal_methods;
 
 use super::{
-    AnyNode, ArchiveSource, ArchiveTail, Continuation, LogPosition, MetricFamily, ServiceSignature,
+    AnyNode, ArchiveSource, ArchiveTail, Continuation, History, LogPosition, MetricFamily,
 };
 use crate::{
-    BackupError, BackupInfo, Builder, DiskStateMachine, EngineKind, GroupBuilder, Host,
-    HostBuilder, NewCluster, Node, OnDisk, OpenBackup, ReadLevel, SessionAnswer, UnsafeRecovery,
+    BackupInfo, Builder, DiskStateMachine, EngineKind, GroupBuilder, Host, HostBuilder, NewCluster,
+    Node, OnDisk, OpenBackup, ReadLevel, SessionAnswer, UnsafeRecovery,
 };
 
 internal_methods! {
@@ -71,7 +71,7 @@ internal_methods! {
         fn archive_source(self: &Self) -> Result<ArchiveSource, Error>;
         fn entries_after(self: &Self, tail: ArchiveTail)
             -> impl Future<Output = Result<Continuation, Error>>;
-        fn report_archive(self: &Self, report: ArchiveReport) -> Result<(), Error>;
+        fn report_archive(self: &Self, report: ArchiveReport, progress: ArchiveProgress) -> Result<(), Error>;
         fn forget_archives(self: &Self) -> impl Future<Output = Result<(), Error>>;
     }
 
@@ -108,20 +108,8 @@ internal_methods! {
     }
 
     trait OpenBackupInternals for OpenBackup {
-        fn check_service(self: &Self, service: &ServiceSignature) -> Result<(), BackupError>;
-        fn restore[S: StateMachine](
-            self: Self,
-            engine: EngineKind,
-            new_cluster: &NewCluster,
-            new: (NodeId, impl LogStorage),
-            machine: S,
-        ) -> impl Future<Output = Result<S, BackupError>>;
-        fn restore_unchecked(
-            self: Self,
-            engine: EngineKind,
-            new_cluster: &NewCluster,
-            new: (NodeId, impl LogStorage),
-        ) -> impl Future<Output = Result<BackupInfo, BackupError>>;
+        fn history(self: &Self) -> Box<dyn History>;
+        fn into_info(self: Self) -> BackupInfo;
     }
 
     trait OpenRecoveryInternals[L: LogStorage] for UnsafeRecovery<EngineKind, L> {

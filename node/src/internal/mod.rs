@@ -3,9 +3,9 @@
 mod methods;
 
 pub use quorate_replica::internal::{
-    Activity, AdminRefusal, ArchiveReport, ClusterContinuation, ClusterVersionInternals,
-    HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED, UNIQUE_SESSION, WritePipeline,
-    approximate, byte_size, caught, outline_of_engine, sentence,
+    Activity, AdminRefusal, ArchiveProgress, ArchiveReport, ClusterContinuation,
+    ClusterVersionInternals, HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED, UNIQUE_SESSION,
+    WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
 };
 
 pub use self::methods::{
@@ -24,6 +24,7 @@ pub use crate::metrics::exposition::Exposition;
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample, MetricValue};
 pub use crate::recovery::archive::entry_file::EntryFile;
+pub use crate::recovery::archive::head::ArchiveHead;
 pub use crate::recovery::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
 pub use crate::recovery::archive::{Archive, ArchiveRange, ArchiveSurvey};
 pub use crate::recovery::backup::Utc;
@@ -38,6 +39,7 @@ pub use crate::recovery::replay::{
     wait_for_history,
 };
 pub use crate::recovery::restore::conversion::{Conversion, unused_conversion};
-pub use crate::recovery::restore::restore_history::{NewLog, Restore};
+pub use crate::recovery::restore::new_log::NewLog;
+pub use crate::recovery::restore::restore_history::Restore;
 pub use crate::start::launch::CompiledEngine;
 pub use crate::worker::block_on::{block_on, run_on_thread};

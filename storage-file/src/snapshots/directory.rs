@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use quorate_consensus_api::{StorageError, StoreId};
+use quorate_consensus_api::{GroupId, StorageError, StoreId};
 
 use crate::disk::Folder;
 use crate::format::operation::LogId;
@@ -14,6 +14,12 @@ pub(crate) const DIRECTORY: &str = "snapshots";
 /// the store ID of the data directory.
 pub(crate) fn directory_name(id: LogId, store: StoreId) -> String {
     format!("{}-{}", id.group, id.store(store))
+}
+
+/// Returns the group whose snapshot directory has the name `name`.
+pub fn snapshot_group(name: &str) -> Option<GroupId> {
+    let (group, _store) = name.split_once('-')?;
+    group.parse().ok().map(GroupId)
 }
 
 /// Lazily opened snapshot directory of one log.

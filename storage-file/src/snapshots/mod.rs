@@ -16,7 +16,7 @@
 //! can only be compacted after a snapshot.
 
 mod block_guard;
-mod directory;
+pub(crate) mod directory;
 mod file;
 mod room;
 

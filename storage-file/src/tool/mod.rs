@@ -135,6 +135,7 @@ fn exit_code(result: Result<(), StartError>, report_error: impl FnOnce(&StartErr
 fn open(directory: &Path) -> Result<Inspection, StorageError> {
     let located = StoppedLog::locate(directory);
     let directory = located.as_deref().unwrap_or(directory);
+    crate::restore_mark::check_log(directory)?;
     Inspection::open(directory).map_err(|error| match error {
         // This variant, which `open` returns for a directory without a log, names no path.
         StorageError::Unsupported { .. } => no_log(directory),

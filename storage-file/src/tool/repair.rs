@@ -107,6 +107,7 @@ impl Repair {
 pub fn locate(path: &Path) -> Result<PathBuf, StorageError> {
     fs::read_dir(path).map_err(StorageError::io("cannot open", path))?;
     let path = StoppedLog::locate(path).ok_or_else(|| no_log(path))?;
+    crate::restore_mark::check_log(&path)?;
     let user = [LOCK, identity::FILE]
         .iter()
         .find_map(|name| fs::metadata(path.join(name)).ok())

@@ -12,6 +12,7 @@ use quorate::local::MemoryLog;
 use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::{LogStorage, SessionOp, StorageError};
+use quorate::transport::{Clock, SystemClock};
 use quorate::{
     ApplyContext, Error, FileLog, NodeConfig, NodeId, StateMachine, snapshot_with_serde,
 };
@@ -127,7 +128,9 @@ pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engin
     answered.wait_for(|count| *count > 50).await.unwrap();
     let before = *answered.borrow();
     let mut backup = Vec::new();
+    let began = SystemClock::new().wall();
     let info = nodes[1].backup(&mut backup).await.unwrap();
+    let period = began..=SystemClock::new().wall();
     answered
         .wait_for(|count| *count > before + 50)
         .await
@@ -141,7 +144,7 @@ pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engin
         ("ledger", E::NAME.0)
     );
     assert!(
-        info.log_time > LogTime::ZERO && info.taken_at >= info.log_time,
+        info.log_time > LogTime::ZERO && period.contains(&info.taken_at),
         "{info}"
     );
     assert_eq!(BackupInfo::read(&*backup).await.unwrap(), info);

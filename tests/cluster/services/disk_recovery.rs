@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Cursor;
 use std::path::Path;
 
-use quorate::admin::{EngineKind, NewCluster, UnsafeRecovery};
+use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
@@ -12,7 +12,7 @@ use quorate::engine::Engine;
 use quorate::{FileLog, NodeId};
 use quorate_consensus_api::{Index, Membership};
 use quorate_node::OpenBackup;
-use quorate_node::internal::{OpenBackupInternals, RecoveryInternals};
+use quorate_node::internal::{NewLog, OpenBackupInternals, RecoveryInternals, Restore, Until};
 use quorate_node::low_level::Applier;
 use quorate_tests::jobs::{Command, Jobs};
 use quorate_tests::nodes::wait_for_warning;
@@ -114,14 +114,11 @@ pub(crate) async fn restore_beside_damaged_database_replaces_database<E: Engine>
         )
         .unwrap();
         let opened = OpenBackup::open(Cursor::new(backup.clone())).await.unwrap();
-        opened
-            .restore_unchecked(
-                EngineKind::of::<E>(),
-                &new,
-                (NodeId(id), site.setup.log(id)),
-            )
-            .await
-            .unwrap();
+        let new_log = NewLog::new(&new, NodeId(id), E::NAME).unwrap();
+        let restore = Restore::new(opened.history(), Until::End, new_log).unwrap();
+        let log = site.setup.log(id);
+        let restoring = tokio::task::spawn_blocking(|| restore.defer(log));
+        restoring.await.unwrap().unwrap();
     }
     assert_continues::<E>(&site).await;
 }

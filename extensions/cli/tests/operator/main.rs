@@ -17,6 +17,7 @@ mod offline;
 mod partitions;
 mod problems;
 mod service;
+mod slips;
 mod status;
 mod terminal;
 mod until;
@@ -380,6 +381,20 @@ async fn local_backup_without_leader_succeeds() {
     assert_eq!(code, 0, "{output}");
     let checked = json::json_output("", &format!("{backup} --check")).await;
     assert!(checked["index"].as_u64() >= Some(applied.0), "{checked}");
+
+    let restore = format!(
+        "{} --new-cluster new --into {}",
+        backup.replacen("backup", "restore", 1),
+        directory.path().join("new").display()
+    );
+    let (code, refused) = quorate("", &restore).await;
+    assert!(
+        code == 1 && refused.contains("without a majority"),
+        "{refused}"
+    );
+    let position = refused.split_whitespace().next_back().unwrap();
+    let (code, output) = quorate("", &format!("{restore} --until {position}")).await;
+    assert_eq!(code, 0, "{output}");
 }
 
 #[tokio::test]

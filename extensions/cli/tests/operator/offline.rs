@@ -141,7 +141,7 @@ async fn check_restore_into_directory(directory: &Path, backup: Vec<u8>) {
     }
     assert!(restore("new --into volume", &backup).await.status.success());
     for (name, cause) in [
-        ("new", "it is not empty"),
+        ("new", "holds the log of node 1 of cluster new"),
         ("newer", "holds the log of node 1 of cluster new"),
     ] {
         assert!(
@@ -250,7 +250,7 @@ async fn recover_unsuitable_directory_names_cause_and_changes_nothing() {
     )
     .await;
     refused(
-        &format!("{accepted} etcd --until 2100-01-01T00:00:00Z"),
+        &format!("{accepted} etcd --until end"),
         "run `quorate-etcd restore` on it with --until",
     )
     .await;

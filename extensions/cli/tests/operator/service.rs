@@ -183,7 +183,7 @@ fn recovery_needs_no_support_from_service() {
         "recover counters/1 --new-cluster counters-2 --into counters-2/1 --accept-loss-of {store}"
     );
     deployment.quorate(&[], &recover, next_step);
-    deployment.start("counters-2", 1, &[]);
+    deployment.start("counters-2", 1, &["alone"]);
     for id in [2, 3] {
         deployment.start("counters-2", id, &["join"]);
         deployment.quorate(

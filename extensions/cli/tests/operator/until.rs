@@ -29,7 +29,7 @@ use crate::quorate;
 const PANICS: Command = Command::Fire(0, 0);
 
 /// A state machine of the jobs, in memory or on disk.
-trait Service: StateMachine<Command = Command> {
+pub(crate) trait Service: StateMachine<Command = Command> {
     fn open(directory: &Path) -> Self;
     fn numbers(&self) -> Vec<u64>;
 }
@@ -64,7 +64,7 @@ fn on_disk(directory: &Path, probe: Arc<Probe>) -> OnDisk<DiskJobs> {
 }
 
 /// Starts the only member of `cluster`, with its log in `directory/log`.
-fn start<S: StateMachine>(
+pub(crate) fn start<S: StateMachine>(
     cluster: &str,
     directory: &Path,
     machine: S,
@@ -76,11 +76,11 @@ fn start<S: StateMachine>(
         .start()
 }
 
-fn log_in(directory: &Path) -> FileLog {
+pub(crate) fn log_in(directory: &Path) -> FileLog {
     FileLog::open_with_config(directory.join("log"), short_segments()).unwrap()
 }
 
-async fn numbers<S: Service>(node: &Node<S>) -> Vec<u64> {
+pub(crate) async fn numbers<S: Service>(node: &Node<S>) -> Vec<u64> {
     eventually("a read", async || node.read(S::numbers).await).await
 }
 
@@ -96,7 +96,7 @@ async fn exit_message<S: StateMachine>(node: &Node<S>) -> (String, String) {
 }
 
 /// Runs `quorate`, checks its exit code and a part of its output, and returns the output.
-async fn expect(arguments: &str, code: i32, part: &str) -> String {
+pub(crate) async fn expect(arguments: &str, code: i32, part: &str) -> String {
     let (found, output) = quorate("", arguments).await;
     assert!(
         found == code && output.contains(part),
@@ -107,7 +107,7 @@ async fn expect(arguments: &str, code: i32, part: &str) -> String {
 
 /// Runs the inspection `arguments`, and then the command that it prints, for the cluster `new` in
 /// `into`. Returns the output of that command.
-async fn accept(arguments: &str, into: &Path, flags: &str) -> String {
+pub(crate) async fn accept(arguments: &str, into: &Path, flags: &str) -> String {
     let shown = expect(arguments, 0, "Nothing was done.").await;
     let (_, command) = shown.trim_end().rsplit_once(": quorate ").unwrap();
     let into = into.display().to_string();

@@ -17,6 +17,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate::internal::path_word;
 use quorate::storage::StoppedLog;
 use quorate_durable::Access;
 use quorate_durable::internal::LockedFile;
@@ -24,6 +25,7 @@ use quorate_program::Explanation;
 
 use super::format::decode_origin;
 use super::origin::Origin;
+use crate::wal_directory;
 
 const ORIGIN: &str = "origin.json";
 const NEW_ORIGIN: &str = "origin.new";
@@ -75,13 +77,14 @@ impl DataDirectory {
                 "{shown} holds the data of etcd itself, which has another format"
             ))
             .with_remedy(format!(
-                "choose another --data-dir, and fill it with `quorate-etcd restore {shown}/member/snap/db`"
+                "choose another --data-dir, and fill it with `quorate-etcd restore {}`",
+                path_word(&path.join("member/snap/db"))
             )));
         }
         if directory.restoring().exists() {
             return Err(
                 Explanation::new(format!("a restore into {shown} was interrupted"))
-                    .with_remedy("empty the directory, and restore again"),
+                    .with_remedy("run the same command again, and let it finish"),
             );
         }
         directory.settle_recovery().map_err(at(path))?;
@@ -154,17 +157,21 @@ impl DataDirectory {
         quorate_durable::sync_directory(&self.path).map_err(|error| error.to_string())
     }
 
-    /// Removes the files of a failed restore. If a file remains, so does the mark of an incomplete
-    /// restore.
-    pub fn discard_restore(&self) {
+    /// Removes the files of a failed restore, apart from its mark.
+    ///
+    /// # Errors
+    /// If a file cannot be removed.
+    pub fn discard_restore(&self) -> Result<(), String> {
         let files = [
             self.path.join(ORIGIN),
             self.path.join(PARTIAL_ORIGIN),
             self.new_log(),
             self.log(),
-            self.restoring(),
+            self.path.join("log"),
+            self.path.join(wal_directory::RECORD),
         ];
-        let _ = files.iter().try_for_each(|path| remove(path));
+        let removed = files.iter().try_for_each(|path| remove(path));
+        removed.map_err(at(&self.path))
     }
 
     /// Completes a committed recovery, or removes the log of an uncommitted recovery. Each step can

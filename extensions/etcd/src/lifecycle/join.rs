@@ -53,7 +53,7 @@ pub(super) async fn learn_origin(
                 if let Some(origin) = origin_in(&roster, settings) {
                     break origin;
                 }
-                let name = &settings.announcement.name;
+                let name = quorate::internal::shell_word(&settings.announcement.name);
                 let urls = settings.announcement.peer_urls.join(",");
                 format!(
                     "the cluster has no member at {urls}; run `etcdctl member add {name} --peer-urls={urls}`, or correct \

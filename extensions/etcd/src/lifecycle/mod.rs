@@ -17,6 +17,8 @@ mod peer_port;
 mod roster;
 
 use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::machine::Index;
+use quorate::offline::Survivor;
 use quorate::storage::StorageError;
 use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
 use quorate_etcd::{PeerTls, Server, State};
@@ -26,6 +28,7 @@ use quorate_program::{Explain, Explanation};
 pub use self::directory::DataDirectory;
 use self::log_replay::LogReplay;
 use self::monitor::Monitor;
+use self::origin::Evidence;
 pub use self::origin::Origin;
 use self::roster::RosterProtocol;
 use crate::flags::{EngineChoice, PeerEncryption, Settings, dialled_address};
@@ -39,6 +42,32 @@ pub struct Lifecycle {
     protocol: RosterProtocol,
     /// The connections of each peer port that ask for the roster.
     roster_queries: Vec<Incoming>,
+}
+
+/// Refuses the first start of a restored member whose flags name more members than its restore did.
+/// If each of these members was restored alone, each would bootstrap its own cluster.
+async fn check_restored_members(
+    origin: &Origin,
+    settings: &Settings,
+    directory: &DataDirectory,
+) -> Result<(), Explanation> {
+    let given = settings.initial.as_ref().ok().filter(|given| !given.joins);
+    let given = given.map_or(0, |given| given.members.len());
+    let restored = origin.members.len();
+    if origin.evidence != Evidence::Flags || origin.joins || given <= restored {
+        return Ok(());
+    }
+    let log = Survivor::open(directory.log()).await;
+    if !log.is_ok_and(|log| log.log().last() > Index::ZERO) {
+        return Ok(());
+    }
+    let cause = format!(
+        "--initial-cluster names {given} members, but this member was restored for a cluster of {restored}"
+    );
+    Err(Explanation::new(cause).with_remedy(
+        "restore each member again from the same source, with this --initial-cluster. \
+         Or start this member with the flags of its restore, and add the others with empty directories",
+    ))
 }
 
 impl Lifecycle {
@@ -65,6 +94,9 @@ impl Lifecycle {
             None if !settings.initial.clone()?.joins => Origin::from_flags(settings)?,
             unfinished => join::learn_origin(settings, unfinished, &directory, &protocol).await?,
         };
+        if !settings.recovery.forces_new_cluster {
+            check_restored_members(&origin, settings, &directory).await?;
+        }
         if let Err(fault) = &settings.initial {
             tracing::info!(
                 "the flags of the first start are ignored, because the member has data: {}",

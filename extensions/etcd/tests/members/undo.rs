@@ -144,3 +144,31 @@ async fn delete_of_prefix_is_undone_from_stopped_member() {
     // The leased key and its revocation take two revisions.
     assert_eq!(new.put(1, "next".to_owned()).await, revision + 3);
 }
+
+#[tokio::test]
+async fn slips_of_restore_are_refused_and_lose_nothing() {
+    let mut old = EtcdCluster::start("raft").await;
+    old.put(1, "kept".to_owned()).await;
+    (1..=3).for_each(|id| old.terminate(id));
+    let source = old.data(1);
+    let mut new = EtcdCluster::new("raft");
+
+    // The restore of each member lacks the flags that its start has.
+    let mut alone = Command::new(PROGRAM);
+    alone.arg("restore").arg(&source);
+    output_of(alone.arg("--data-dir").arg(new.data(1))).unwrap();
+    new.spawn_until_logged(1, "new", "was restored for a cluster of 1");
+    new.kill_all();
+
+    // A restore was interrupted just before its end, and is repeated with the old member's log.
+    std::fs::write(new.data(1).join("restoring"), "").unwrap();
+    new.flags = vec![format!("--wal-dir={}", source.display()).leak()];
+    let refused = new.restore(1, &source).unwrap_err();
+    assert!(refused.contains("is not empty"), "{refused}");
+    new.flags.clear();
+    for id in 1..=3 {
+        new.restore(id, &source).unwrap();
+        new.spawn(id, "new");
+    }
+    assert!(new.value(1, "kept".to_owned()).await.is_some());
+}

@@ -1,13 +1,16 @@
-//! `kv restore`: bootstraps a new cluster from a backup.
+//! `kv restore`: bootstraps a new cluster from a backup or an archive.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate::NodeId;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
-use quorate::internal::{NamedBackup, check_initial_member, check_new_name};
-use quorate::offline::NewMember;
+use quorate::internal::{
+    Destination, RestoreSource, ServiceSignature, check_initial_member, check_new_name,
+    commands_of_others, path_word, shell_word,
+};
+use quorate::offline::{NewMember, Until};
 use quorate_program::{Explanation, node_id};
 use tokio::fs::File;
 
@@ -18,9 +21,13 @@ use crate::state::store::Store;
 /// The options of `kv restore`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Restore {
-    /// The backup file.
+    /// The backup file, or the directory of an archive.
     #[arg(value_name = "FILE")]
     pub backup: PathBuf,
+    /// Stop before a position such as 17.2, a time such as 2027-01-02T08:58:44Z, or an age such as
+    /// "5m ago".
+    #[arg(long, value_name = "POSITION|TIME")]
+    pub until: Option<Until>,
     /// The name of the cluster that was backed up.
     #[arg(long, default_value = "kv", value_name = "NAME")]
     pub cluster: String,
@@ -54,18 +61,9 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
         #[cfg(feature = "paxos")]
         EngineChoice::Paxos => EngineKind::of::<quorate::Paxos>(),
     };
-    let read_error = |error| {
-        format!(
-            "cannot read {}: {error}; correct its path or its rights",
-            options.backup.display()
-        )
-    };
-    let file = File::open(&options.backup).await.map_err(read_error)?;
-    let backup = NamedBackup::new(
-        options.backup.display().to_string(),
-        OpenBackup::open(file).await,
-    )?;
-    backup.check_cluster(&options.cluster)?;
+    let destination = Destination::begin(&options.into, None)?;
+    let mut source = open(&options.backup).await?;
+    source.check_cluster(&options.cluster)?;
     let members = options.initial_members.iter().copied().map(NodeId);
     let member = NewMember::new(
         &options.new_cluster,
@@ -74,17 +72,45 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
         &options.into,
     );
     check_initial_member(&member, "--id")?;
-    check_new_name(&member, backup.info().cluster.as_str())?;
-    let store = backup.restore(engine, &member, Store::default()).await?;
-    let (keys, _) = store.counts();
+    check_new_name(&member, &options.cluster)?;
+    let loss = source.loss(options.until, Some(&ServiceSignature::of::<Store>()))?;
+    console::print(&loss);
+    let restoring = source.restore(
+        loss.from.into(),
+        destination,
+        engine,
+        &member,
+        Store::default(),
+    );
+    let (keys, _) = restoring.await?.counts();
+    let command = format!(
+        "quorate-kv restore {} --until {} --cluster {} --engine {}",
+        path_word(&options.backup),
+        loss.from,
+        shell_word(&options.cluster),
+        engine.name
+    );
     console::print(format_args!(
-        "Done: {} is the data directory of node {} of cluster {}. Number of keys: {keys}.\n{}",
+        "Done: {} is the data directory of node {} of cluster {}. Number of keys: {keys}.{}\n{}",
         options.into.display(),
         member.node,
         member.cluster.name,
+        commands_of_others(&member, &command, &options.into, "--id"),
         next_steps(&member, engine)
     ));
     Ok(())
+}
+
+/// Opens the backup or the archive at `path`. A backup may be a pipe.
+async fn open(path: &Path) -> Result<RestoreSource, Explanation> {
+    if path.is_dir() {
+        return RestoreSource::archive(path);
+    }
+    let name = path.display().to_string();
+    let file = File::open(path).await;
+    let file = file
+        .map_err(|error| format!("cannot read {name}: {error}; correct its path or its rights"))?;
+    RestoreSource::backup(name, OpenBackup::open(file).await)
 }
 
 /// Returns the operator's steps after a restore or a recovery, with the command lines of kv.
@@ -95,7 +121,11 @@ pub(super) fn next_steps(member: &NewMember, engine: EngineKind) -> String {
         .iter()
         .map(|id| format!("{id}=HOST:PORT"))
         .collect();
-    let cluster = format!("--cluster {} --engine {}", member.cluster.name, engine.name);
+    let cluster = format!(
+        "--cluster {} --engine {}",
+        shell_word(&member.cluster.name),
+        engine.name
+    );
     let addresses = format!(
         "--listen HOST:PORT --peer-listen HOST:PORT --peer {}",
         peers.join(",")
@@ -103,7 +133,7 @@ pub(super) fn next_steps(member: &NewMember, engine: EngineKind) -> String {
     let start = format!(
         "quorate-kv node {cluster} --id {} --data {} {addresses}",
         member.node,
-        member.directory.display()
+        path_word(&member.directory)
     );
     member.next_steps(
         engine,

@@ -66,7 +66,7 @@ fn restore_after_cluster_loss_bootstraps_new_cluster() {
                 .arg(cluster.data(id)),
         );
         let expected = if id == 1 {
-            "keys: 1.\nNext steps:"
+            "keys: 1.\nOn the machine of node 2: quorate-kv restore "
         } else {
             "the cluster name kv-2"
         };

@@ -107,7 +107,7 @@ impl KvCluster {
         self.start_as(id, command);
     }
 
-    fn start_as(&mut self, id: u64, mut command: Command) {
+    pub(crate) fn start_as(&mut self, id: u64, mut command: Command) {
         let line = self.launch(id, &mut command).first_line();
         assert!(
             line.starts_with(&format!("node {id} of cluster kv")),

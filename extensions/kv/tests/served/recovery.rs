@@ -87,7 +87,9 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     );
     cluster.add_options(&["--cluster", "kv-2"]);
     recover_accepting(store).unwrap();
-    cluster.start_member(1);
+    let refused = output_of(&mut cluster.command(1)).unwrap_err();
+    assert!(refused.contains("only the members 1,"), "{refused}");
+    cluster.start_as(1, cluster.command_as("node", 1, &[1]));
     assert_eq!(cluster.contents(1), contents);
 }
 

@@ -12,7 +12,7 @@ use quorate::config::ClientListenerConfig;
 use quorate::health::{Condition, HealthCheckGuard, ProblemKind};
 use quorate::machine::Index;
 use quorate::transport::{Incoming, IncomingSender};
-use quorate::{ClientListener, Node, Queryable};
+use quorate::{ClientListener, Node, Queryable, ReadLevel, StateMachine};
 use quorate_program::{Explain, Explanation};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -26,6 +26,8 @@ const SECRET: &str = "the archiver of this process";
 const BUFFER_BYTES: usize = 256 << 10;
 /// Time for which a stop waits until the archive has the entries that the member has applied.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of each read with which a stop finds the last acknowledged write.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running archiver. It reads from its own member through a listener in memory, so it needs none
 /// of the operator's secrets or certificates.
@@ -95,9 +97,12 @@ impl MemberArchiver {
         })
     }
 
-    /// Waits until the archive has the entry `applied`. A stop of the whole cluster would otherwise
-    /// leave the last acknowledged commands out of the archive.
-    pub(crate) async fn drain(&mut self, applied: Index) {
+    /// Waits until the archive has every acknowledged write that `node` can learn of. A stop of the
+    /// whole cluster would otherwise leave the last commands out of the archive.
+    pub(crate) async fn drain<S: StateMachine>(&mut self, node: &Node<S>) {
+        let Some(applied) = last_acknowledged(node).await else {
+            return tracing::warn!("archiver: the archive may lack the last entries");
+        };
         let has_entry = self.archived.wait_for(|archived| *archived >= applied);
         if !matches!(timeout(DRAIN_TIMEOUT, has_entry).await, Ok(Ok(_))) {
             tracing::warn!("archiver: the archive may end before entry {applied}");
@@ -112,12 +117,23 @@ impl MemberArchiver {
     }
 }
 
+/// Returns an index that covers every acknowledged write or, without a leader, every write that
+/// `node` has applied. The published status lags, so it cannot tell.
+async fn last_acknowledged<S: StateMachine>(node: &Node<S>) -> Option<Index> {
+    for level in [ReadLevel::Linearizable, ReadLevel::AtLeast(Index::ZERO)] {
+        if let Ok(Ok(index)) = timeout(BARRIER_TIMEOUT, node.read_barrier(level)).await {
+            return Some(index);
+        }
+    }
+    None
+}
+
 /// Returns the function that logs the archiver's events, and sends its `progress`.
 fn observer(progress: watch::Sender<Index>) -> impl FnMut(ArchiverEvent) + Send {
     let mut is_starting = true;
     move |event| match event {
         // A member that has just started is not ready. A lasting fault is reported again.
-        ArchiverEvent::Retrying { .. } if is_starting => {
+        ArchiverEvent::Retrying { .. } | ArchiverEvent::Refused { .. } if is_starting => {
             is_starting = false;
             tracing::debug!("archiver: {event}");
         }

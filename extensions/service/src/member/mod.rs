@@ -45,7 +45,7 @@ pub struct Member<S: StateMachine> {
     node: Node<S>,
     discovery: Option<Discovery>,
     archiver: Option<MemberArchiver>,
-    _clients: Option<ClientListener>,
+    clients: Option<ClientListener>,
     _pages: Vec<StatusPage>,
     _credentials_check: HealthCheckGuard,
 }
@@ -78,7 +78,7 @@ impl BoundMember {
             node,
             discovery,
             archiver: None,
-            _clients: None,
+            clients: None,
             _pages: Vec::new(),
             _credentials_check: credentials_check,
         };
@@ -95,7 +95,7 @@ impl BoundMember {
 impl<S: Queryable> Member<S> {
     #[allow(
         clippy::used_underscore_binding,
-        reason = "the fields only keep the ports open"
+        reason = "the field only keeps the ports open"
     )]
     async fn open_listeners(&mut self, setup: MemberSetup) -> Result<(), Explanation> {
         let MemberSetup {
@@ -110,7 +110,7 @@ impl<S: Queryable> Member<S> {
             let clients = tokio::net::TcpListener::bind(address).await;
             let clients =
                 clients.and_then(|socket| config.serve(socket, self.node.clone(), access));
-            self._clients = Some(clients.map_err(|error| {
+            self.clients = Some(clients.map_err(|error| {
                 Explanation::new(format!("cannot accept clients on {address}: {error}"))
                     .with_remedy("name a free address of this machine with --client-listen")
             })?);
@@ -162,7 +162,11 @@ impl<S: StateMachine> Member<S> {
         let cause = self.node.status().stopped;
         if let Some(mut archiver) = self.archiver.take() {
             if cause.is_none() {
-                archiver.drain(self.node.status().applied).await;
+                // A write that is acknowledged after the drain would not reach the archive.
+                if let Some(clients) = self.clients.take() {
+                    clients.close().await;
+                }
+                archiver.drain(&self.node).await;
             }
             archiver.stop().await;
         }

@@ -1,8 +1,8 @@
 //! The admin client's side of an archiver's calls.
 
 use futures::future::join_all;
-use quorate_consensus_api::{ClusterId, Error};
-use quorate_node::internal::{ArchiveReport, ArchiveSource, ArchiveTail};
+use quorate_consensus_api::{ClusterId, Error, Index, Wire};
+use quorate_node::internal::{ArchiveProgress, ArchiveReport, ArchiveSource, ArchiveTail};
 use quorate_retry::{FailureKind, Failures, RetrySafety};
 use tokio::time::timeout;
 
@@ -15,7 +15,8 @@ use crate::protocol::archive::Supply;
 impl AdminClient {
     /// Ends the monitoring of the cluster's archives, and with it the problem
     /// [`ArchiveLag`](quorate_consensus_api::health::ProblemKind::ArchiveLag). An archive whose
-    /// [`Archiver`](crate::Archiver) runs is monitored again at once. No file changes.
+    /// [`Archiver`](crate::Archiver) runs is monitored again at once, but its present gaps are no
+    /// longer a problem. No file changes.
     ///
     /// # Errors
     /// The most informative error, if no member has accepted the request. [`Error::Refused`] if
@@ -76,13 +77,26 @@ impl MemberClient {
         Supply::decode(response).map_err(invalid)
     }
 
+    /// Returns an index that covers every write that was acknowledged before this call. Returns
+    /// `None` if the member cannot confirm an index with a quorum.
+    pub(crate) async fn read_index(&self) -> Option<Index> {
+        let reading = send_call(self.remote(), &AdminCall::NoopRead);
+        let response = timeout(READ_TIMEOUT, reading).await.ok()?.ok()?;
+        Index::take_all(response).ok()
+    }
+
     /// Sends the report about an archive of `cluster`, and returns the member's state.
     pub(crate) async fn report_archive(
         &self,
         cluster: ClusterId,
         report: ArchiveReport,
+        progress: ArchiveProgress,
     ) -> Result<ArchiveSource, Error> {
-        let call = AdminCall::ReportArchive { cluster, report };
+        let call = AdminCall::ReportArchive {
+            cluster,
+            report,
+            progress,
+        };
         let supply = call_local(self.address(), self.remote(), &call, Supply::decode).await?;
         Ok(supply.source)
     }

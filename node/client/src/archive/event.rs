@@ -57,6 +57,13 @@ pub enum ArchiverEvent {
         /// The fault.
         cause: String,
     },
+    /// No member supplies entries, and some member refuses the archiver. It is reported and retried
+    /// like [`Retrying`](Self::Retrying). After a rotation, start the archiver with the new
+    /// credentials.
+    Refused {
+        /// The fault.
+        cause: String,
+    },
 }
 
 impl ArchiverEvent {
@@ -68,7 +75,9 @@ impl ArchiverEvent {
     /// Logs the event with `tracing`.
     pub fn log(&self) {
         match self {
-            Self::Gap { .. } | Self::Retrying { .. } => tracing::warn!("archiver: {self}"),
+            Self::Gap { .. } | Self::Retrying { .. } | Self::Refused { .. } => {
+                tracing::warn!("archiver: {self}");
+            }
             _ if self.is_progress() => tracing::debug!("archiver: {self}"),
             _ => tracing::info!("archiver: {self}"),
         }
@@ -97,10 +106,10 @@ impl fmt::Display for ArchiverEvent {
             }
             Self::Gap { after } => write!(
                 f,
-                "no reachable member has the entries after entry {after} any more, so the archive has a gap up to its next base; raise `keep_bytes` on the members to avoid gaps"
+                "no reachable member has the entries after entry {after} any more, so the archive has a gap up to its next base; the members retain `keep_bytes` for an archiver that is down, and `keep_bytes_max` for a slow archiver"
             ),
             Self::Pruned { bases } => write!(f, "pruned old bases with their entries: {bases}"),
-            Self::Retrying { cause } => {
+            Self::Retrying { cause } | Self::Refused { cause } => {
                 let line = cause.replace('\n', "; ").replace(char::is_control, " ");
                 write!(f, "retrying: {line}")
             }
@@ -111,7 +120,7 @@ impl fmt::Display for ArchiverEvent {
 /// Passes events to the user's function.
 pub(super) struct Events<'a> {
     on_event: &'a mut (dyn FnMut(ArchiverEvent) + Send),
-    /// The time of the last `Retrying` that `lasting_fault` has sent, unless progress followed.
+    /// The time of the last fault that `lasting` has sent, unless progress followed.
     fault_at: Option<Instant>,
 }
 
@@ -131,13 +140,13 @@ impl<'a> Events<'a> {
     }
 
     /// Reports a fault that recurs several times per second while it lasts.
-    pub(super) fn lasting_fault(&mut self, cause: String) {
+    pub(super) fn lasting(&mut self, fault: ArchiverEvent) {
         if self
             .fault_at
             .is_none_or(|at| at.elapsed() >= RETRYING_INTERVAL)
         {
             self.fault_at = Some(Instant::now());
-            self.send(ArchiverEvent::Retrying { cause });
+            self.send(fault);
         }
     }
 }

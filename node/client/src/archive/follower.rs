@@ -9,9 +9,11 @@ use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{ClusterId, GroupId, Index, LogTime};
 use quorate_node::BackupInfo;
 use quorate_node::internal::{
-    ArchiveEnd, ArchiveReport, ArchiveTail, ArchiveWriter, BackupInfoInternals, EntryFile,
+    ArchiveEnd, ArchiveHead, ArchiveProgress, ArchiveReport, ArchiveTail, ArchiveWriter,
+    BackupInfoInternals, EntryFile,
 };
 use quorate_retry::Backoff;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -20,6 +22,7 @@ use crate::archive::config::ArchiverConfig;
 use crate::archive::directory::Directory;
 use crate::archive::error::ArchiverError;
 use crate::archive::event::{ArchiverEvent, Events};
+use crate::archive::head::{Barrier, HeadKeeper};
 use crate::archive::members::{Batch, Fetched, Lag, Members};
 
 /// Interval of the reads while the archive is current.
@@ -62,6 +65,10 @@ pub(super) struct Follower<'a> {
     /// The end of the archive itself, while the entries are staged.
     staged_after: Option<ArchiveTail>,
     lag: Arc<Lag>,
+    progress: watch::Sender<ArchiveProgress>,
+    head: HeadKeeper,
+    /// The read barrier that is in flight.
+    barrier: JoinSet<Option<Barrier>>,
     /// The time at which `tail` was the cluster's last entry, for [`Lag::confirm`].
     tail_current_at: i64,
     /// Whether the last read has confirmed that the cluster continues the archive, or has a gap.
@@ -103,7 +110,9 @@ impl<'a> Follower<'a> {
             lag_max_ms: millis(config.lag_max),
             directory: path,
         };
-        members.begin_reports(contact.cluster, &report, &lag);
+        let progress = watch::Sender::default();
+        members.begin_reports(contact.cluster, &report, &lag, progress.subscribe());
+        let head = end.as_ref().map(|end| end.head.clone());
         let nothing = ArchiveTail {
             index: Index::ZERO,
             checksum: None,
@@ -122,6 +131,9 @@ impl<'a> Follower<'a> {
             written: tail.unwrap_or(nothing),
             staged_after: None,
             lag,
+            progress,
+            head: HeadKeeper::new(head.unwrap_or_else(|| ArchiveHead::new(contact.cluster))),
+            barrier: JoinSet::new(),
             tail_current_at: i64::MIN,
             is_in_contact: tail.is_none(),
             base: None,
@@ -167,12 +179,13 @@ impl<'a> Follower<'a> {
             if (is_full || Instant::now() >= self.write_at)
                 && let Err(cause) = self.write().await
             {
-                self.events.lasting_fault(cause);
+                self.events.lasting(ArchiverEvent::Retrying { cause });
             }
             if self.pending.is_none() && self.staged_after.is_none() {
                 self.lag.confirm(self.tail_current_at);
             }
             self.advance_base().await;
+            self.advance_head().await;
             self.advance_pruning();
         };
         let closed = self.close().await;
@@ -185,6 +198,7 @@ impl<'a> Follower<'a> {
         self.pruning.abort_all();
         self.base_job = None;
         let written = self.write().await;
+        let written = written.and(self.write_head().await);
         let discarded = self.directory.run(ArchiveWriter::discard_staged).await;
         self.directory.close().await;
         written.and(discarded)
@@ -201,12 +215,20 @@ impl<'a> Follower<'a> {
         let fetched = fetching.await?;
         self.is_in_contact = !matches!(fetched, Fetched::Nothing(_));
         match fetched {
-            Fetched::Batch(batch) => return Ok(self.append(tail, batch, asked_at)),
+            Fetched::Batch(batch) => {
+                // The entry of an election may have no time of its own.
+                let mut timed = batch.entries.iter().filter(|entry| entry.time > tail.time);
+                if let Some(newest) = timed.next_back() {
+                    self.head.check_time(newest, self.members.walls());
+                }
+                return Ok(self.append(tail, batch, asked_at));
+            }
             Fetched::Gap => {
                 self.tail = None;
+                self.head.record_gap(tail.index, self.members.walls()[0]);
                 self.events.send(ArchiverEvent::Gap { after: tail.index });
             }
-            Fetched::Nothing(causes) => self.events.lasting_fault(causes),
+            Fetched::Nothing(fault) => self.events.lasting(fault),
         }
         Ok(false)
     }
@@ -257,6 +279,58 @@ impl<'a> Follower<'a> {
     fn report_archived(&mut self) {
         let ArchiveTail { index, time, .. } = self.written;
         self.events.send(ArchiverEvent::Archived { index, time });
+    }
+
+    /// Passes the progress to the reporters. Begins a barrier and writes the head, if that is due.
+    async fn advance_head(&mut self) {
+        self.progress.send_replace(ArchiveProgress {
+            next: self.tail.map(|_| self.written.index.next()),
+            gap_after: self.head.gap_since(self.cutoff()),
+        });
+        if let Some(Ok(Some(barrier))) = self.barrier.try_join_next() {
+            self.head.record_barrier(barrier);
+        }
+        if !self.head.take_due() {
+            return;
+        }
+        // A barrier would wake the quiescent group of a host.
+        let is_idle_group =
+            self.group != GroupId::ZERO && self.head.has_barrier(self.written.index);
+        if self.barrier.is_empty() && self.is_in_contact && !is_idle_group {
+            let member = self.members.member(0);
+            let began_at = Instant::now();
+            let [wall, _] = self.members.walls();
+            self.barrier.spawn(async move {
+                let index = member.client.read_index().await?;
+                Some(Barrier {
+                    began_at,
+                    wall,
+                    index,
+                })
+            });
+        }
+        if let Err(cause) = self.write_head().await {
+            self.events.lasting(ArchiverEvent::Retrying { cause });
+        }
+    }
+
+    /// Writes the head if it has changed. A directory without a base is no archive yet.
+    async fn write_head(&mut self) -> Result<(), String> {
+        let last = self.staged_after.unwrap_or(self.written).index;
+        let Some(head) = self.base.as_ref().and_then(|_| self.head.changed(last)) else {
+            return Ok(());
+        };
+        let write = move |writer: &ArchiveWriter| writer.write_head(&head).map(|()| head);
+        let head = self.directory.run(write).await?;
+        self.head.record_stored(head);
+        Ok(())
+    }
+
+    /// Returns the wall time from which on every state must stay restorable. A single clock that is
+    /// far ahead does not advance it.
+    fn cutoff(&self) -> LogTime {
+        let [wall, _] = self.members.walls();
+        LogTime(wall.0.saturating_sub(millis(self.config.keep)))
     }
 
     /// Begins a base that is due, and adds a finished base to the archive.
@@ -363,9 +437,7 @@ impl<'a> Follower<'a> {
             return;
         }
         self.prune_at = now + self.config.keep.min(PRUNE_INTERVAL_MAX);
-        // A single clock that is far ahead must not prune the archive.
-        let wall = self.members.earliest_wall();
-        let cutoff = LogTime(wall.0.saturating_sub(millis(self.config.keep)));
+        let cutoff = self.cutoff();
         let directory = self.directory.clone();
         let cancellation = self.cancellation.clone();
         let prune = move |writer: &ArchiveWriter| writer.prune(cutoff, &cancellation);

@@ -9,8 +9,11 @@ use std::time::Duration;
 
 use quorate_consensus_api::{Clock, ClusterId, Entry, Error, Index, LogTime, NodeId};
 use quorate_node::SystemClock;
-use quorate_node::internal::{ArchiveReport, ArchiveSource, ArchiveTail, Continuation};
+use quorate_node::internal::{
+    ArchiveProgress, ArchiveReport, ArchiveSource, ArchiveTail, Continuation,
+};
 use quorate_retry::Backoff;
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -119,12 +122,17 @@ impl Member {
             cluster,
             mut report,
             lag,
+            progress,
         } = reporting;
         loop {
             sleep(REPORT_INTERVAL).await;
             report.reported_at = SystemClock::new().wall();
             report.lag_ms = lag.millis();
-            let applied = match self.client.report_archive(cluster, report.clone()).await {
+            let progress = *progress.borrow();
+            let reporting = self
+                .client
+                .report_archive(cluster, report.clone(), progress);
+            let applied = match reporting.await {
                 Ok(source) if source.cluster == Some(cluster) => source.applied,
                 _ => Index::ZERO,
             };
@@ -139,6 +147,7 @@ struct Reporting {
     cluster: ClusterId,
     report: ArchiveReport,
     lag: Arc<Lag>,
+    progress: watch::Receiver<ArchiveProgress>,
 }
 
 /// A member's response to a read.
@@ -182,13 +191,25 @@ impl Miss {
     }
 }
 
+/// Returns the event for `misses`, whose description is `cause`.
+fn fault_of(misses: &[(usize, Miss)], cause: String) -> ArchiverEvent {
+    if misses
+        .iter()
+        .any(|(_, miss)| matches!(miss, Miss::Refused(_)))
+    {
+        ArchiverEvent::Refused { cause }
+    } else {
+        ArchiverEvent::Retrying { cause }
+    }
+}
+
 /// The result of asking the members for the next entries.
 pub(super) enum Fetched {
     Batch(Batch),
     /// No member has supplied the next entry, and some member has compacted it.
     Gap,
-    /// No member has supplied the next entry, for the reasons in the text.
-    Nothing(String),
+    /// No member has supplied the next entry. The event has the reasons.
+    Nothing(ArchiverEvent),
 }
 
 /// The members that an archiver knows.
@@ -258,22 +279,25 @@ impl Members {
             if misses.iter().all(|(_, miss)| miss.is_final()) {
                 return Err(ArchiverError::Refused(causes));
             }
-            events.lasting_fault(causes);
+            events.lasting(fault_of(&misses, causes));
             sleep(REPORT_INTERVAL).await;
         }
     }
 
-    /// Begins to follow the members of `cluster`, and to send them `report` with the current `lag`.
+    /// Begins to follow the members of `cluster`, and to send them `report` with the current `lag`
+    /// and `progress`.
     pub(super) fn begin_reports(
         &mut self,
         cluster: ClusterId,
         report: &ArchiveReport,
         lag: &Arc<Lag>,
+        progress: watch::Receiver<ArchiveProgress>,
     ) {
         let reporting = Reporting {
             cluster,
             report: report.clone(),
             lag: lag.clone(),
+            progress,
         };
         for member in &self.all {
             self.reporters
@@ -330,11 +354,13 @@ impl Members {
         self.all[(self.current + skipped) % self.all.len()].clone()
     }
 
-    /// Returns the time of the cluster's clocks or of this machine's clock, whichever is earlier.
-    pub(super) fn earliest_wall(&self) -> LogTime {
+    /// Returns the time of the cluster's clocks and of this machine's clock, the earlier first.
+    pub(super) fn walls(&self) -> [LogTime; 2] {
         let (wall, at) = self.wall;
         let elapsed_ms = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
-        LogTime(wall.0.saturating_add(elapsed_ms)).min(SystemClock::new().wall())
+        let cluster = LogTime(wall.0.saturating_add(elapsed_ms));
+        let own = SystemClock::new().wall();
+        [cluster.min(own), cluster.max(own)]
     }
 
     /// Asks one member after another for the entries after `tail`. The future may be dropped.
@@ -356,11 +382,11 @@ impl Members {
         let causes = self.describe(&misses)?;
         let is_compacted = |(_, miss): &&(usize, Miss)| matches!(miss, Miss::Compacted);
         let Some((position, _)) = misses.iter().find(is_compacted) else {
-            return Ok(Fetched::Nothing(causes));
+            return Ok(Fetched::Nothing(fault_of(&misses, causes)));
         };
         let since = *self.compacted_since.get_or_insert_with(Instant::now);
         if since.elapsed() < GAP_DELAY && !misses.iter().all(|(_, miss)| miss.is_final()) {
-            return Ok(Fetched::Nothing(causes));
+            return Ok(Fetched::Nothing(fault_of(&misses, causes)));
         }
         self.current = *position;
         self.failed_rounds = 0;

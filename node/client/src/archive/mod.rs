@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `members` | reads entries from any member, and reports the lag to all members |
 //! | `follower` | the loop that writes entries, and schedules bases and pruning |
+//! | `head` | decides up to which time the archive is complete |
 //! | `reader` | reads entries for a program that lists commands |
 //! | `base` | takes a base |
 //! | `directory` | runs the blocking work on the archive's files |
@@ -14,6 +15,7 @@ mod directory;
 mod error;
 mod event;
 mod follower;
+mod head;
 mod members;
 pub(crate) mod reader;
 
@@ -34,7 +36,8 @@ use crate::archive::members::Members;
 /// Keeps a continuous archive of a cluster, or of a group of a host, in a directory.
 ///
 /// The archiver writes a backup as the base, and then the committed entries, at most about a second
-/// after their commit. The members retain nothing for it. It may be killed at any time, and
+/// after their commit. The members retain up to `keep_bytes_max` of their logs for it, until it has
+/// made no progress for [`lag_max`](ArchiverConfig::lag_max). It may be killed at any time, and
 /// continues where the directory ends.
 ///
 /// If every reachable node has compacted an entry that the archive lacks, the archiver waits 10 s

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Padded, Rest, Unused};
 use quorate_consensus_api::{ClusterId, Membership, NodeId, Wire, wire};
-use quorate_node::internal::{ArchiveReport, ArchiveTail};
+use quorate_node::internal::{ArchiveProgress, ArchiveReport, ArchiveTail};
 
 use crate::protocol::permission::Permission;
 use crate::protocol::wire::WireError;
@@ -47,7 +47,7 @@ pub(crate) enum AdminCall {
     NoopWrite {
         padding: Bytes,
     },
-    /// Runs a linearizable read without a query.
+    /// Runs a linearizable read without a query. The reply has its index, except from release 0.1.3.
     NoopRead,
     /// Runs a health check.
     Health,
@@ -70,10 +70,11 @@ pub(crate) enum AdminCall {
     ReadEntries {
         tail: Option<ArchiveTail>,
     },
-    /// Reports the lag of an archive of `cluster`.
+    /// Reports the lag and the progress of an archive of `cluster`.
     ReportArchive {
         cluster: ClusterId,
         report: ArchiveReport,
+        progress: ArchiveProgress,
     },
     /// Ends the monitoring of the archives.
     ForgetArchives,
@@ -144,7 +145,7 @@ wire!(enum AdminCall {
     19 + NoNode => Digest { marker as Marker },
     20 + NoNode => FinalizeUpgrade { version },
     21 + NoNode => ReadEntries { tail },
-    22 + NoNode => ReportArchive { cluster, report },
+    22 + NoNode => ReportArchive { cluster, report, progress as Progress },
     23 + NoNode => ForgetArchives {},
 } put(out) {
     Self::Remove { node, forced } => {
@@ -207,6 +208,22 @@ impl Encoding<String> for Address {
             Ok(address) if address.len() <= Membership::ADDRESS_BYTES_MAX => Ok(address.to_owned()),
             _ => Err(WireError("an admin call has no valid address")),
         }
+    }
+}
+
+/// The progress of an archiver. Release 0.1.3 sends none, and ignores it.
+struct Progress;
+
+impl Encoding<ArchiveProgress> for Progress {
+    fn put(progress: &ArchiveProgress, out: &mut BytesMut) {
+        progress.put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Result<ArchiveProgress, WireError> {
+        if from.is_empty() {
+            return Ok(ArchiveProgress::default());
+        }
+        ArchiveProgress::take(from)
     }
 }
 

@@ -94,12 +94,20 @@ pub(crate) async fn execute_admin_call(
             let Index(index) = node.take_snapshot().await?;
             return Ok(Bytes::copy_from_slice(&index.to_le_bytes()));
         }
+        AdminCall::NoopRead => {
+            let Index(index) = node.read_barrier(ReadLevel::Linearizable).await?;
+            return Ok(Bytes::copy_from_slice(&index.to_le_bytes()));
+        }
         AdminCall::Digest { marker } => {
             return send_digest(node, marker, caller.number, caller.replies).await;
         }
         AdminCall::ReadEntries { tail } => return archive::read_entries(node, tail).await,
-        AdminCall::ReportArchive { cluster, report } => {
-            return archive::record_report(node, cluster, report);
+        AdminCall::ReportArchive {
+            cluster,
+            report,
+            progress,
+        } => {
+            return archive::record_report(node, cluster, report, progress);
         }
         AdminCall::ForgetArchives => node.forget_archives().await,
         // The byte is a Boolean. Only a `RestoreListener` waits for a backup.
@@ -134,7 +142,6 @@ pub(crate) async fn execute_admin_call(
         AdminCall::TransferLeadership { to } => node.transfer_leadership(to).await,
         AdminCall::FinalizeUpgrade { version } => node.finalize_upgrade(version).await,
         AdminCall::NoopWrite { padding } => node.propose_noop_or_marker(padding).await,
-        AdminCall::NoopRead => node.read_erased(ReadLevel::Linearizable, |_| ()).await,
     }
     .map(|()| Bytes::new())
 }

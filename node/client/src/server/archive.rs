@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_consensus_api::{ClusterId, Error};
-use quorate_node::internal::{AnyNode, ArchiveReport, ArchiveTail, NodeInternals};
+use quorate_node::internal::{AnyNode, ArchiveProgress, ArchiveReport, ArchiveTail, NodeInternals};
 
 use crate::protocol::archive::Supply;
 
@@ -26,10 +26,11 @@ pub(crate) fn record_report(
     node: &AnyNode,
     cluster: ClusterId,
     report: ArchiveReport,
+    progress: ArchiveProgress,
 ) -> Result<Bytes, Error> {
     let source = node.archive_source()?;
     if source.cluster == Some(cluster) {
-        node.report_archive(report)?;
+        node.report_archive(report, progress)?;
     }
     Ok(Supply::empty(source).encode())
 }

@@ -241,8 +241,8 @@ impl AnyApplier {
     /// Returns the digest of the log time, the keys, the sessions and the canonical encoding of the
     /// state.
     ///
-    /// Equal databases have different files. So the index, the log time and the sessions identify a
-    /// state on disk. An imported state has no log time, and matches only the same snapshot.
+    /// Equal databases have different files. So the index, the log time, the sessions and the end of
+    /// the commands, which may lie within an entry, identify a state on disk. An imported state has no log time, and matches only the same snapshot.
     fn content_digest(&self) -> Result<[u8; 16], Failure> {
         let mut digest = Digesting::new(());
         io::Write::write_all(&mut digest, &self.time.0.to_le_bytes())?;
@@ -262,6 +262,10 @@ impl AnyApplier {
             })?;
         } else if self.time == LogTime::ZERO {
             return Ok(self.stored_digest);
+        } else {
+            let mut end = Vec::new();
+            put_commands_end(self.commands_end, &mut end);
+            io::Write::write_all(&mut digest, &end)?;
         }
         Ok(digest.finish())
     }

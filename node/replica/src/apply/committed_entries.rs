@@ -268,7 +268,7 @@ impl Apply {
     }
 
     /// Returns the event that compacts the log behind the snapshot `new`, but retains the entries
-    /// that other members need. With `None`, compacts behind the previous snapshot once no member
+    /// that other members and archivers need. With `None`, compacts behind the previous snapshot once no member
     /// needs its entries.
     #[cold]
     pub(crate) fn trim_log<M>(
@@ -284,7 +284,13 @@ impl Apply {
         let needed = if log.disk_space.is_full() {
             NO_INDEX
         } else {
-            retention.lowest_needed(cx.now).min(needed_by_transfers)
+            let by_members = retention.lowest_needed(cx.now).min(needed_by_transfers);
+            // An archive is optional, so it gets none of a disk's last space.
+            if self.history.is_disk_low {
+                by_members
+            } else {
+                by_members.min(retention.lowest_archiving(cx.now))
+            }
         };
         let is_free = |mark: &mut SnapshotMark| needed > mark.index;
         let mark = new.or_else(|| retention.retained_behind.take_if(is_free))?;

@@ -32,7 +32,7 @@ pub(crate) struct History {
     /// The newest snapshot, if a measurement or a lack of space may free entries behind it.
     pub(super) held_behind: Option<SnapshotMark>,
     /// Whether the last health check has found the log's disk nearly full.
-    is_disk_low: bool,
+    pub(super) is_disk_low: bool,
 }
 
 /// The measurement of the entries behind the snapshot that the node has started with.

@@ -1,4 +1,4 @@
-//! [`LogRetention`]: retains log entries for lagging members.
+//! [`LogRetention`]: retains log entries for lagging members, and for archivers.
 //!
 //! A member that receives a snapshot then needs all entries after it. On a slow link, the sender
 //! takes one or two further snapshots during the transfer. With the usual compaction, the entries
@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use quorate_consensus_api::{Index, NodeId, Sent, SnapshotMark, Time};
 
+use crate::health::archives::ARCHIVES_MAX;
+
 /// The needed index when no member needs any entry.
 pub(crate) const NO_INDEX: Index = Index(u64::MAX);
 
@@ -23,11 +25,14 @@ pub(crate) struct LogRetention {
     /// Time without a send after which a member no longer counts as lagging.
     timeout: Duration,
     lagging: BTreeMap<NodeId, Lagging>,
+    /// The archivers, by the IDs of their archives. An expired record stays, so that a report
+    /// without progress does not renew it.
+    archivers: BTreeMap<u64, Lagging>,
     /// The snapshot behind which the log retains more than usual.
     pub(super) retained_behind: Option<SnapshotMark>,
 }
 
-/// The progress of a lagging member.
+/// The progress of a lagging member or of an archiver.
 #[derive(Debug)]
 struct Lagging {
     /// The first index that was not sent to the member.
@@ -41,6 +46,7 @@ impl LogRetention {
         Self {
             timeout,
             lagging: BTreeMap::new(),
+            archivers: BTreeMap::new(),
             retained_behind: None,
         }
     }
@@ -78,6 +84,36 @@ impl LogRetention {
         } else {
             self.lagging.remove(&member);
         }
+    }
+
+    /// Records that the archiver of the archive `id` needs all entries from `next` on. The record
+    /// is renewed until the time `until` only if the archiver advances, or has all `applied` entries.
+    pub(crate) fn record_archiver(
+        &mut self,
+        id: u64,
+        next: Option<Index>,
+        applied: Index,
+        until: Time,
+    ) {
+        let Some(next) = next else {
+            self.archivers.remove(&id);
+            return;
+        };
+        let known = self.archivers.get(&id);
+        if next > applied || known.is_none_or(|known| known.next != next) {
+            self.archivers.insert(id, Lagging { next, until });
+        }
+        if self.archivers.len() > ARCHIVES_MAX
+            && let Some((&oldest, _)) = self.archivers.iter().min_by_key(|(_, it)| it.until)
+        {
+            self.archivers.remove(&oldest);
+        }
+    }
+
+    /// Returns the lowest index that an archiver needs.
+    pub(super) fn lowest_archiving(&self, now: Time) -> Index {
+        let current = self.archivers.values().filter(|it| it.until > now);
+        current.map(|it| it.next).min().unwrap_or(NO_INDEX)
     }
 
     /// Returns the lowest index that a lagging member needs.
@@ -138,6 +174,21 @@ mod tests {
             Index(32),
             "an expired record is replaced"
         );
+    }
+
+    #[test]
+    fn archiver_is_served_only_while_it_advances_or_is_current() {
+        let mut retention = LogRetention::new(TIMEOUT);
+        let mut needed_after = |step: u32, next, applied| {
+            let now = Time::ZERO + TIMEOUT * step;
+            retention.record_archiver(1, Some(Index(next)), Index(applied), now + TIMEOUT);
+            retention.lowest_archiving(now)
+        };
+        assert_eq!(needed_after(0, 10, 9), Index(10));
+        assert_eq!(needed_after(1, 10, 9), Index(10), "an idle cluster");
+        assert_eq!(needed_after(2, 10, 50), NO_INDEX, "no progress");
+        assert_eq!(needed_after(3, 10, 50), NO_INDEX, "still no progress");
+        assert_eq!(needed_after(4, 11, 50), Index(11));
     }
 
     #[test]

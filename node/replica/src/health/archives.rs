@@ -1,4 +1,4 @@
-//! [`Archives`]: what a member knows about the lag of its cluster's archives.
+//! [`Archives`]: what a member knows about the lag and the gaps of its cluster's archives.
 //!
 //! An archiver reports to the members that it reaches. The members pass the newest report of each
 //! archive on with their health reports. So all members agree after a failover, a restarted member
@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::health::{Condition, ProblemKind};
 use quorate_consensus_api::internal::Text;
-use quorate_consensus_api::{LogTime, Time, Wire, wire};
+use quorate_consensus_api::{Index, LogTime, Time, Wire, wire};
 use quorate_text::program_name;
 
 use crate::health::Problem;
 use crate::health::text::{approximate, truncate};
 
 /// Maximum number of archives that a member remembers.
-const ARCHIVES_MAX: usize = 8;
+pub(crate) const ARCHIVES_MAX: usize = 8;
 
 /// An archiver's report about its archive.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,6 +36,30 @@ pub struct ArchiveReport {
 
 wire!(ArchiveReport { id, reported_at, lag_ms, lag_max_ms, directory as Text });
 
+/// The part of an archiver's report that release 0.1.3 neither sends nor reads.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct ArchiveProgress {
+    /// The first entry that the archiver needs. `None` while it waits for a new base.
+    pub next: Option<Index>,
+    /// The last entry before the newest gap within the archive's retention.
+    pub gap_after: Option<Index>,
+}
+
+wire!(ArchiveProgress { next, gap_after });
+
+/// The gaps of an archive, each named by the last entry before it.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+struct Gaps {
+    newest: Option<Index>,
+    /// The newest gap that an operator has seen.
+    acknowledged: Option<Index>,
+}
+
+wire!(Gaps {
+    newest,
+    acknowledged
+});
+
 /// The newest report of an archive.
 #[derive(Debug)]
 struct Known {
@@ -44,6 +68,7 @@ struct Known {
     /// Whether an operator has ended the monitoring. The report stays, so that it overrides the
     /// copies of other members.
     is_forgotten: bool,
+    gaps: Gaps,
 }
 
 impl Known {
@@ -60,20 +85,32 @@ pub(crate) struct Archives(BTreeMap<u64, Known>);
 impl Archives {
     /// Records a report that comes from its archiver. It is the newest, even if the archiver's clock
     /// has been set back.
-    pub(crate) fn record(&mut self, now: Time, mut report: ArchiveReport) {
+    pub(crate) fn record(&mut self, now: Time, mut report: ArchiveReport, gap: Option<Index>) {
         if let Some(known) = self.0.get(&report.id) {
             let later = LogTime(known.report.reported_at.0.saturating_add(1));
             report.reported_at = report.reported_at.max(later);
         }
-        self.insert(now, report, false);
+        self.insert(now, report, false, gap);
     }
 
-    fn insert(&mut self, now: Time, mut report: ArchiveReport, is_forgotten: bool) {
+    fn insert(
+        &mut self,
+        now: Time,
+        mut report: ArchiveReport,
+        is_forgotten: bool,
+        gap: Option<Index>,
+    ) {
         truncate(&mut report.directory);
+        let earlier = self.0.get(&report.id);
+        let gaps = Gaps {
+            newest: gap,
+            acknowledged: earlier.and_then(|known| known.gaps.acknowledged),
+        };
         let known = Known {
             report,
             received_at: now,
             is_forgotten,
+            gaps,
         };
         self.0.insert(known.report.id, known);
         let rank = |known: &&Known| (!known.is_forgotten, known.report.reported_at);
@@ -85,10 +122,12 @@ impl Archives {
         }
     }
 
-    /// Ends the monitoring of each archive until its archiver reports again.
+    /// Ends the monitoring of each archive until its archiver reports again, and acknowledges its
+    /// gaps.
     pub(crate) fn forget(&mut self) {
         for known in self.0.values_mut() {
             known.is_forgotten = true;
+            known.gaps.acknowledged = known.gaps.acknowledged.max(known.gaps.newest);
         }
     }
 
@@ -105,19 +144,33 @@ impl Archives {
         let mut out = BytesMut::new();
         if !reports.is_empty() {
             reports.put(&mut out);
+            let gaps: Vec<_> = self.0.values().map(|known| known.gaps).collect();
+            gaps.put(&mut out);
         }
         out
     }
 
     /// Adopts the newer reports in the result of another member's [`encode`](Self::encode).
     pub(crate) fn merge(&mut self, now: Time, bytes: &[u8]) {
-        let reports = Vec::<(ArchiveReport, bool)>::take(&mut Bytes::copy_from_slice(bytes));
-        for (report, is_forgotten) in reports.unwrap_or_default() {
+        let mut from = Bytes::copy_from_slice(bytes);
+        let reports = Vec::<(ArchiveReport, bool)>::take(&mut from).unwrap_or_default();
+        // Release 0.1.3 sends no gaps.
+        let mut all_gaps = Vec::<Gaps>::take(&mut from).unwrap_or_default().into_iter();
+        for (report, is_forgotten) in reports {
+            let id = report.id;
+            let own = self.0.get(&id);
+            let gaps = all_gaps
+                .next()
+                .or_else(|| Some(own?.gaps))
+                .unwrap_or_default();
             let is_older = |known: &Known| {
                 (known.report.reported_at, known.is_forgotten) < (report.reported_at, is_forgotten)
             };
-            if self.0.get(&report.id).is_none_or(is_older) {
-                self.insert(now, report, is_forgotten);
+            if own.is_none_or(is_older) {
+                self.insert(now, report, is_forgotten, gaps.newest);
+            }
+            if let Some(known) = self.0.get_mut(&id) {
+                known.gaps.acknowledged = known.gaps.acknowledged.max(gaps.acknowledged);
             }
         }
     }
@@ -129,8 +182,32 @@ impl Archives {
             .collect()
     }
 
-    /// Returns a problem for each archive that lags.
+    /// Returns a problem for each archive that lags, and for each archive with a new gap.
     pub(crate) fn problems(&self, now: Time, wall: LogTime) -> impl Iterator<Item = Problem> {
+        self.lag_problems(now, wall).chain(self.gap_problems(wall))
+    }
+
+    fn gap_problems(&self, wall: LogTime) -> impl Iterator<Item = Problem> {
+        self.monitored().filter_map(move |known| {
+            let Gaps {
+                newest,
+                acknowledged,
+            } = known.gaps;
+            let after = newest.filter(|_| newest > acknowledged)?;
+            let ArchiveReport { id, directory, .. } = &known.report;
+            let cause = format!(
+                "the archive in {directory:?} has a gap after entry {after}, so the states up to its next base cannot be restored"
+            );
+            let remedy = format!(
+                "find out why its archiver was down or slow, and consider a higher `keep_bytes_max`. Then end this problem with `{} archive --forget`",
+                program_name()
+            );
+            let condition = Condition::warning(ProblemKind::ArchiveGap, cause, remedy);
+            Some(Problem::new(None, condition.subject(format!("{id:016x}")), wall))
+        })
+    }
+
+    fn lag_problems(&self, now: Time, wall: LogTime) -> impl Iterator<Item = Problem> {
         let lagging = self
             .monitored()
             .filter(move |known| known.lag_ms(now) > known.report.lag_max_ms);
@@ -179,8 +256,8 @@ mod tests {
     #[test]
     fn stale_report_after_failover_yields_to_newest_report() {
         let [mut old, mut new] = [(); 2].map(|()| Archives::default());
-        old.record(at(0), report(1, 10));
-        new.record(at(99), report(1, 20));
+        old.record(at(0), report(1, 10), None);
+        new.record(at(99), report(1, 20), None);
         assert_eq!(problems(&old, 100), 1);
         new.merge(at(100), &old.encode(at(100)));
         old.merge(at(100), &new.encode(at(100)));
@@ -191,16 +268,31 @@ mod tests {
     #[test]
     fn forgotten_archive_returns_only_with_its_archiver() {
         let [mut first, mut second] = [(); 2].map(|()| Archives::default());
-        first.record(at(0), report(1, 10));
+        first.record(at(0), report(1, 10), None);
         second.merge(at(0), &first.encode(at(0)));
         first.forget();
         first.merge(at(99), &second.encode(at(99)));
         second.merge(at(99), &first.encode(at(99)));
         assert!(first.lags(at(99)).is_empty() && second.lags(at(99)).is_empty());
         // The archiver's clock has been set back meanwhile.
-        second.record(at(100), report(1, 5));
+        second.record(at(100), report(1, 5), None);
         first.merge(at(101), &second.encode(at(101)));
         assert_eq!(first.lags(at(102)), [Duration::from_secs(2)]);
+    }
+
+    #[test]
+    fn gap_is_problem_on_every_member_until_acknowledged() {
+        let [mut first, mut second] = [(); 2].map(|()| Archives::default());
+        first.record(at(0), report(1, 10), Some(Index(7)));
+        second.merge(at(0), &first.encode(at(0)));
+        assert_eq!([&first, &second].map(|member| problems(member, 1)), [1, 1]);
+        second.forget();
+        first.record(at(1), report(1, 20), Some(Index(7)));
+        first.merge(at(1), &second.encode(at(1)));
+        second.merge(at(1), &first.encode(at(1)));
+        assert_eq!([&first, &second].map(|member| problems(member, 2)), [0, 0]);
+        first.record(at(2), report(1, 30), Some(Index(9)));
+        assert_eq!(problems(&first, 3), 1, "a later gap");
     }
 
     #[test]
@@ -209,8 +301,8 @@ mod tests {
             let mut random = Prng(seed);
             let [mut sender, mut receiver] = [(); 2].map(|()| Archives::default());
             for id in 0..=random.below(12) {
-                sender.record(at(0), report(id, random.below(9)));
-                receiver.record(at(0), report(id + 5, random.below(9)));
+                sender.record(at(0), report(id, random.below(9)), None);
+                receiver.record(at(0), report(id + 5, random.below(9)), None);
             }
             let mut bytes = sender.encode(at(1));
             let position = random.below(bytes.len() as u64) as usize;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_consensus_api::{Engine, LogTime, Membership, NodeId, StoreId, Time};
+use quorate_consensus_api::{Engine, Index, LogTime, Membership, NodeId, StoreId, Time};
 
 use crate::context::Context;
 use crate::health::Health;
@@ -71,9 +71,9 @@ impl HealthChecks {
     }
 
     /// Records the report of an archiver.
-    pub(crate) fn record_archive(&mut self, now: Time, report: ArchiveReport) {
+    pub(crate) fn record_archive(&mut self, now: Time, report: ArchiveReport, gap: Option<Index>) {
         let checks = self.state.get_or_insert_default();
-        checks.archives.record(now, report);
+        checks.archives.record(now, report, gap);
     }
 
     /// Ends the monitoring of each archive until its archiver reports again.

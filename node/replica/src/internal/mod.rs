@@ -28,7 +28,7 @@ pub use crate::format::request_header::{KeyHeader, RequestHeader};
 pub use crate::format::reserved_sessions::{InternalRequest, NOOP_SESSION, TIMER_SESSION};
 pub use crate::format::snapshot_header::SnapshotHeader;
 pub use crate::format::unique_session::{SessionIdKind, UNIQUE_SESSION};
-pub use crate::health::archives::ArchiveReport;
+pub use crate::health::archives::{ArchiveProgress, ArchiveReport};
 pub use crate::health::outbox::OutboxReport;
 pub use crate::health::text::{approximate, byte_size, sentence};
 pub use crate::log::write_pipeline::WritePipeline;

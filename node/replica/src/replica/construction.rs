@@ -109,6 +109,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let bootstrap = Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref());
         let mut bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
         continue_cluster(continuation, bootstrap.as_deref_mut(), &origin);
+        check_restored_members(node, bootstrap.as_deref(), &initial_members)?;
         match &bootstrap {
             Some(bootstrap) => summary = bootstrap.summary().clone(),
             None => write_initial_members(&mut summary, &initial_members, &mut effects),
@@ -418,6 +419,37 @@ fn check_snapshot(
         return Err(StartError::snapshot_missing(node, logged, restored));
     }
     Ok(SnapshotIndexes { logged, restored })
+}
+
+/// Refuses the first start of a restored log with a member that the restore has not named. If each
+/// of these members was restored alone, each would bootstrap its own cluster.
+fn check_restored_members<O: Clone>(
+    node: NodeId,
+    bootstrap: Option<&Bootstrap<O>>,
+    given: &Membership,
+) -> Result<(), StartError> {
+    // A change of engine keeps the members, which may have changed since the list was written.
+    let restored = bootstrap
+        .filter(|bootstrap| bootstrap.continuation.is_none())
+        .and_then(|bootstrap| bootstrap.summary().snapshot.as_ref());
+    let Some(restored) = restored.filter(|mark| mark.index > Index::ZERO) else {
+        return Ok(());
+    };
+    let restored = &restored.membership;
+    if given.members().all(|member| restored.contains(member)) {
+        return Ok(());
+    }
+    let list = |members: &Membership| {
+        let ids: Vec<_> = members.voters().iter().map(NodeId::to_string).collect();
+        ids.join(",")
+    };
+    let (restored, given) = (list(restored), list(given));
+    let problem = format!(
+        "it was restored for the initial members {restored}, but the node is given the members {given}; \
+         restore it again on each of them, from the same source, with the initial members {given}. \
+         Or give this node only the members {restored}, and add the others with empty directories"
+    );
+    Err(StartError::Log { node, problem })
 }
 
 /// Adds a warning if the configured initial members differ from the membership in the log.

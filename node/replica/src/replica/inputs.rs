@@ -1,6 +1,8 @@
 //! The inputs that a driver passes to a [`Replica`]: requests, and the results of the log, the
 //! state machine and the snapshot storage.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{
@@ -15,7 +17,7 @@ use crate::control_entry::{Announcement, PendingTimer};
 use crate::format::request_header::RequestHeader;
 use crate::health::Health;
 use crate::health::MemberReport;
-use crate::health::archives::ArchiveReport;
+use crate::health::archives::{ArchiveProgress, ArchiveReport};
 use crate::health::local::add_findings;
 use crate::health::outbox::OutboxReport;
 use crate::health::space::disk_low;
@@ -279,9 +281,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.health.start(now, &self.cx);
     }
 
-    /// Records the report of an archiver.
-    pub fn record_archive(&mut self, now: Time, report: ArchiveReport) {
-        self.health.record_archive(now, report);
+    /// Records the report of an archiver. The log retains the entries that the archiver needs, until
+    /// it has made no progress for its `lag_max`.
+    pub fn record_archive(&mut self, now: Time, report: ArchiveReport, progress: ArchiveProgress) {
+        let until = now + Duration::from_millis(report.lag_max_ms);
+        let applied = self.applied_index();
+        let retention = &mut self.apply.retention;
+        retention.record_archiver(report.id, progress.next, applied, until);
+        self.health.record_archive(now, report, progress.gap_after);
     }
 
     /// Ends the monitoring of each archive until its archiver reports again.

@@ -1,7 +1,7 @@
 //! Reads the bases of an archive. Each error is a message that names the file.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::Path;
 
 use quorate_consensus_api::internal::{Cancellation, Explain};
@@ -42,10 +42,7 @@ pub(super) fn identify(
 ) -> Result<(BackupInfo, Box<dyn Read + Send>), String> {
     let name = path.display();
     let (base, info) = open_at(path, index)?;
-    let mut state = match base.snapshot {
-        Some(snapshot) => snapshot.bytes,
-        None => Box::new(io::empty()),
-    };
+    let mut state = base.into_bytes();
     let header = SnapshotHeader::read_from(&mut state);
     let header = header.map_err(|failure| format!("{name}: {}", failure.0))?;
     if header.cluster_id() != Some(cluster) {

@@ -26,7 +26,7 @@ const _: () = assert!(((FULL_BYTES / record::HEADER_BYTES) as u64) < DIRECTORY_E
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     cluster: ClusterId,
-    group: GroupId,
+    pub(super) group: GroupId,
     pub(super) span: Span,
     /// The checksum of the entry before the first. `None` after the first base, and after a gap.
     pub(super) previous: Option<u32>,

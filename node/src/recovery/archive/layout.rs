@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! ARCHIVER                          the archiver's lock, with the ID of the archive
+//! HEAD                              the last entry, and the time up to which the archive is complete
 //! INDEX-CLUSTER.base                a backup of the state after the entry INDEX
 //! START/FIRST-LAST-TIME.entries     the entries FIRST to LAST
 //! ```

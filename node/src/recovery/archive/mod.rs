@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `layout` | the names of the files |
 //! | `entry_file`, `base_file` | the content of the files |
+//! | `head` | the file that says how far the archive must reach |
 //! | `chain` | reads consecutive entries across files |
 //! | `survey` | finds the ranges that can be restored, and the faults |
 //! | `writer` | adds and prunes files, for the archiver of the crate `quorate-client` |
@@ -14,6 +15,7 @@
 mod base_file;
 mod chain;
 pub(crate) mod entry_file;
+pub(crate) mod head;
 mod layout;
 mod survey;
 #[cfg(test)]
@@ -23,13 +25,16 @@ pub(crate) mod writer;
 use std::path::{Path, PathBuf};
 
 use quorate_consensus_api::internal::Cancellation;
-use quorate_consensus_api::{ClusterId, Entry, Index};
+use quorate_consensus_api::{ClusterId, Entry, GroupId, Index};
 use quorate_text::program_name;
 
 pub use self::survey::{ArchiveRange, ArchiveSurvey};
 use crate::recovery::archive::chain::Chain;
+use crate::recovery::archive::entry_file::EntryFile;
+use crate::recovery::archive::head::ArchiveHead;
 use crate::recovery::archive::layout::{Layout, Span};
 use crate::recovery::archive::survey::Surveyor;
+use crate::recovery::backup::BackupInfo;
 use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
 
 /// Size in bytes at which [`History::entries`] reads no further file.
@@ -47,6 +52,8 @@ pub struct Archive {
     /// The indexes of the bases, in ascending order.
     bases: Vec<Index>,
     info: HistoryInfo,
+    /// The reason why entries may follow the last entry that the archive has.
+    end_fault: Option<String>,
     /// The last base that has passed its verification.
     verified: Option<Index>,
     /// The bases that were skipped because they are damaged, each with its fault.
@@ -75,26 +82,65 @@ impl Archive {
             "{} has no base of an archive; name the directory of `{program} archive`, and wait until its first base, or the copy, is complete. For the directory of a stopped node, use `{program} recover`",
             root.display()
         );
+        // A running archiver writes its head after the files that the head promises.
+        let head = ArchiveHead::read(root);
         let Some((layout, bases)) = Layout::find(root)? else {
             return Err(fault);
         };
+        let head = head.and_then(|head| {
+            head.map(|head| head.of_cluster(layout.cluster, root))
+                .transpose()
+        });
         let last = layout.last_entry()?.max(bases.last().copied());
         for base in bases.iter().rev() {
             match base_file::describe(&layout, *base) {
                 Ok(base) => {
-                    return Ok(Self {
-                        info: HistoryInfo::new(base.cluster, base.engine, last.unwrap_or_default()),
-                        layout,
-                        bases,
-                        verified: None,
-                        damaged: Vec::new(),
-                        chain: None,
-                    });
+                    let last = last.unwrap_or_default();
+                    return Ok(Self::new(layout, bases, &base, last, head));
                 }
                 Err(error) => fault = error,
             }
         }
         Err(fault)
+    }
+
+    /// Returns the archive whose newest readable base is `base`, and whose files end at `last`.
+    fn new(
+        layout: Layout,
+        bases: Vec<Index>,
+        base: &BackupInfo,
+        last: Index,
+        head: Result<Option<ArchiveHead>, String>,
+    ) -> Self {
+        let mut info = HistoryInfo {
+            last,
+            committed: last,
+            group: base.group.or_else(|| group_of_entries(&layout, last)),
+            ..base.history_info()
+        };
+        let mut end_fault = None;
+        match head {
+            Ok(None) => {}
+            Ok(Some(head)) => {
+                end_fault = head.missing_after(last);
+                if head.last <= last {
+                    info.complete_until = info.complete_until.max(head.complete_until);
+                }
+                info.clock_faults = head.clock_faults;
+            }
+            Err(fault) => {
+                end_fault = Some(format!("{fault}, so the newest files may be missing"));
+            }
+        }
+        Self {
+            layout,
+            bases,
+            info,
+            end_fault,
+            verified: None,
+            damaged: Vec::new(),
+            chain: None,
+        }
     }
 
     /// Returns the ID of the archived cluster, or of the archived group of a host.
@@ -115,6 +161,7 @@ impl Archive {
     pub fn list(&self) -> Result<ArchiveSurvey, HistoryError> {
         Surveyor::new(&self.layout, &self.bases)
             .list(|_| true)
+            .map(|survey| self.with_end_fault(survey))
             .map_err(HistoryError::Source)
     }
 
@@ -126,7 +173,13 @@ impl Archive {
     pub fn check(&self, mut progress: impl FnMut(u64)) -> Result<ArchiveSurvey, HistoryError> {
         Surveyor::new(&self.layout, &self.bases)
             .check(&mut progress)
+            .map(|survey| self.with_end_fault(survey))
             .map_err(HistoryError::Source)
+    }
+
+    fn with_end_fault(&self, mut survey: ArchiveSurvey) -> ArchiveSurvey {
+        survey.faults.extend(self.end_fault.clone());
+        survey
     }
 
     /// Returns the base `index`, if `until` includes it. Verifies the whole file first, because a
@@ -191,6 +244,9 @@ impl History for Archive {
     }
 
     fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
+        if let Some(fault) = self.end_fault.as_ref().filter(|_| first > self.info.last) {
+            return Err(self.unreachable(fault.clone(), None));
+        }
         let mut piece: Vec<Entry> = Vec::new();
         let mut bytes = 0;
         let mut next = first;
@@ -209,4 +265,16 @@ impl History for Archive {
         piece.retain(|entry| entry.index <= self.info.last);
         Ok(piece)
     }
+
+    fn warnings(&self) -> Vec<String> {
+        let skipped =
+            |fault| format!("a damaged base is skipped, and an older base is used: {fault}");
+        self.skipped_bases().map(skipped).collect()
+    }
+}
+
+/// Returns the group in the file with the entry `last`. Bases before 0.1.4 do not name their group.
+fn group_of_entries(layout: &Layout, last: Index) -> Option<GroupId> {
+    let span = layout.spans(last).ok()?.next().ok()??;
+    Some(EntryFile::read(layout, &span).ok()?.header.group)
 }

@@ -5,7 +5,7 @@ use std::fs;
 use bytes::{BufMut, Bytes};
 use futures::FutureExt;
 use quorate_consensus_api::{
-    ChangePosition, ClusterName, EntryKind, Generation, GroupId, LogTime, Membership, NodeId, Prng,
+    ChangePosition, ClusterName, EntryKind, Generation, LogTime, Membership, NodeId, Prng,
     ProposalId,
 };
 use quorate_replica::ClusterVersion;
@@ -18,7 +18,7 @@ use super::*;
 use crate::handle::archive::ArchiveTail;
 use crate::recovery::backup::BackupInfo;
 use crate::recovery::backup::format::BackupWriter;
-use crate::recovery::history::entries_until;
+use crate::recovery::history::{Loss, entries_until};
 
 const CLUSTER: ClusterId = ClusterId(*b"0123456789abcdef");
 const OTHER_CLUSTER: ClusterId = ClusterId([9; 16]);
@@ -51,6 +51,10 @@ fn file(cluster: ClusterId, tail: ArchiveTail, last: u64) -> EntryFile {
 
 /// Returns a backup whose state spans two chunks if `is_large`.
 fn backup(cluster: ClusterId, index: u64, is_large: bool) -> Vec<u8> {
+    backup_at(cluster, index, is_large, LogTime(index))
+}
+
+fn backup_at(cluster: ClusterId, index: u64, is_large: bool, taken_at: LogTime) -> Vec<u8> {
     let mut state = Vec::new();
     state.put_u64_le(3);
     state.put_u64_le(index);
@@ -60,11 +64,13 @@ fn backup(cluster: ClusterId, index: u64, is_large: bool) -> Vec<u8> {
     state.resize(if is_large { 1_100_000 } else { 99 }, 0);
     let info = BackupInfo {
         cluster: ClusterName::new("x").unwrap(),
+        group: None,
+        is_local: false,
         engine: "raft".to_owned(),
         service: "x".to_owned(),
         index: Index(index),
         log_time: LogTime(index),
-        taken_at: LogTime(index),
+        taken_at,
         membership: Membership::of_voters([NodeId(1)]).unwrap(),
         version: ClusterVersion::default(),
         state_bytes: state.len() as u64,
@@ -321,6 +327,108 @@ fn prune_keeps_every_time_from_cutoff_and_newest_base() {
     assert_eq!(fixture.prune(u64::MAX), 0);
     assert!(!fixture.path(30, 40).exists());
     assert_eq!(fixture.restore(50).unwrap(), 40);
+}
+
+#[test]
+fn prune_keeps_fresh_base_whose_log_time_is_old() {
+    let fixture = Fixture::regular();
+    for index in [25, 40] {
+        let base = backup_at(CLUSTER, index, false, LogTime(index + 3_600_000));
+        fs::write(fixture.layout.base(Index(index)), base).unwrap();
+    }
+    assert_eq!(fixture.prune(1_800_000), 0);
+}
+
+#[test]
+fn writer_leaves_other_archive_at_its_path_unchanged() {
+    let fixture = Fixture::regular();
+    let root = &fixture.layout.root;
+    fs::rename(root, root.with_extension("moved")).unwrap();
+    let _other = ArchiveWriter::open(root).unwrap();
+    for index in [10, 25] {
+        fixture.add_base(index, false);
+    }
+    let writer = &fixture.writer;
+    let entries = file(CLUSTER, tail(50, true), 60);
+    for result in [
+        writer.write_entries(CLUSTER, &entries, false).map(drop),
+        writer.write_head(&ArchiveHead::new(CLUSTER)),
+        writer
+            .prune(LogTime(u64::MAX), &Cancellation::default())
+            .map(drop),
+        writer.discard_staged(),
+    ] {
+        assert!(result.unwrap_err().contains("replaced"));
+    }
+    assert_eq!(fs::read_dir(root).unwrap().count(), 3);
+}
+
+#[test]
+fn head_round_trips_and_rejects_any_damage() {
+    for seed in 0..100 {
+        let mut random = Prng(seed);
+        let mut head = ArchiveHead::new(CLUSTER);
+        head.last = Index(random.roll());
+        head.gap = (seed % 2 == 0).then_some((Index(seed), LogTime(7)));
+        let times: Vec<_> = (0..random.below(600))
+            .map(|_| random.below(1 << 20))
+            .collect();
+        for time in &times {
+            head.add_clock_fault(LogTime(time + random.below(99)), LogTime(*time));
+        }
+        let covers = |time| {
+            head.clock_faults
+                .iter()
+                .any(|(from, to)| (from.0..=to.0).contains(time))
+        };
+        assert!(times.iter().all(covers), "seed {seed}");
+        assert!(head.clock_faults.len() <= 256, "seed {seed}");
+        let mut bytes = head.encode().to_vec();
+        assert_eq!(ArchiveHead::decode(&bytes), Ok(head), "seed {seed}");
+        let at = random.below(bytes.len() as u64) as usize;
+        assert!(ArchiveHead::decode(&bytes[..at]).is_err(), "seed {seed}");
+        bytes[at] ^= 1 << random.below(8);
+        assert!(ArchiveHead::decode(&bytes).is_err(), "seed {seed}");
+    }
+}
+
+#[test]
+fn damaged_head_or_final_gap_leaves_only_named_positions() {
+    let fixture = Fixture::regular();
+    let mut head = ArchiveHead::new(CLUSTER);
+    head.gap = Some((Index(50), LogTime(60)));
+    for content in [&b"a partial copy"[..], &head.encode()] {
+        fs::write(fixture.layout.root.join("HEAD"), content).unwrap();
+        assert_eq!(fixture.check().faults.len(), 1);
+        assert!(Loss::of(&mut fixture.open(), Until::End).is_err());
+        assert_eq!(fixture.restore(50).unwrap(), 40);
+    }
+}
+
+#[test]
+fn loss_reads_bounded_part_of_later_entries() {
+    let fixture = Fixture::new();
+    fixture.add_base(1, false);
+    let mut end = tail(1, false);
+    for index in 2..=40 {
+        let body = Bytes::from(vec![0; 1 << 20]);
+        let large = Entry::new(
+            EntryKind::Digest,
+            0,
+            ProposalId::default(),
+            LogTime(index),
+            body,
+        );
+        let mut file = EntryFile::after(CLUSTER, GroupId(7), end);
+        file.push(Entry {
+            index: Index(index),
+            ..large
+        });
+        fixture.add(&file);
+        end = file.tail();
+    }
+    let loss = Loss::of(&mut fixture.open(), "3".parse().unwrap()).unwrap();
+    assert_eq!((loss.entries, loss.uncounted_entries), (16, 22));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! [`ArchiveWriter`]: adds files to an archive, and prunes it.
 //!
-//! A file gets its name once it is complete and durable, and never changes. Each error is a message
-//! for the operator.
+//! A file gets its name once it is complete and durable, and only the head is ever replaced. Each
+//! error is a message for the operator.
 //!
 //! A new base is *staged* in a temporary directory. After a gap, so are the entries that follow the
 //! base, because they cannot be restored without it.
@@ -18,6 +18,7 @@ use quorate_durable::internal::{Claim, LockedFile, Purpose, SYNC_BYTES};
 use crate::handle::archive::ArchiveTail;
 use crate::recovery::archive::base_file;
 use crate::recovery::archive::entry_file::EntryFile;
+use crate::recovery::archive::head::{self, ArchiveHead};
 use crate::recovery::archive::layout::{LOCK, Layout, cannot};
 use crate::recovery::backup::BackupInfo;
 
@@ -27,6 +28,8 @@ const STAGING: &str = "staging.tmp";
 const STAGED_BASE: &str = "base.tmp";
 /// The name of a file of entries while it is written.
 const NEXT_ENTRIES: &str = "next.tmp";
+/// The name of the head while it is written.
+const NEXT_HEAD: &str = "HEAD.tmp";
 /// The least weight of a file in bytes. A small file takes a block of the disk, and a read.
 const FILE_WEIGHT_MIN: u64 = 4096;
 
@@ -35,7 +38,7 @@ const FILE_WEIGHT_MIN: u64 = 4096;
 pub struct ArchiveWriter {
     root: PathBuf,
     id: u64,
-    _lock: LockedFile,
+    lock: LockedFile,
 }
 
 /// The point at which an archiver continues an archive.
@@ -47,6 +50,8 @@ pub struct ArchiveEnd {
     pub tail: ArchiveTail,
     /// The weight of those entries: their size in bytes, with at least 4 KiB for each file.
     pub weight: u64,
+    /// The stored head, or an empty head if that is missing or damaged.
+    pub head: ArchiveHead,
 }
 
 impl ArchiveWriter {
@@ -67,7 +72,7 @@ impl ArchiveWriter {
         let writer = Self {
             id: read_or_draw_id(lock.file()).map_err(cannot("write", &path))?,
             root,
-            _lock: lock,
+            lock,
         };
         writer.discard_staged()?;
         Ok(writer)
@@ -113,7 +118,22 @@ impl ArchiveWriter {
             .iter()
             .find_map(|span| EntryFile::read(&layout, span).ok());
         let tail = last_file.map_or_else(|| base.archive_tail(), |file| file.tail());
-        Ok(Some(ArchiveEnd { base, tail, weight }))
+        let head = ArchiveHead::read(&self.root).ok().flatten();
+        let head = head.and_then(|head| head.of_cluster(layout.cluster, &self.root).ok());
+        Ok(Some(ArchiveEnd {
+            base,
+            tail,
+            weight,
+            head: head.unwrap_or_else(|| ArchiveHead::new(layout.cluster)),
+        }))
+    }
+
+    /// Replaces the head.
+    pub fn write_head(&self, head: &ArchiveHead) -> Result<(), String> {
+        self.check_in_place()?;
+        let [path, temporary] = [head::FILE, NEXT_HEAD].map(|name| self.root.join(name));
+        quorate_durable::replace_file(&path, &temporary, &head.encode(), Access::OwnerOnly)
+            .map_err(|error| error.to_string())
     }
 
     /// Adds `file` to the archive, or to the staged files. Returns its weight.
@@ -161,6 +181,7 @@ impl ArchiveWriter {
 
     /// Moves the staged base of the entry `index` into the archive, and then the staged entries.
     pub fn commit_staged(&self, cluster: ClusterId, index: Index) -> Result<(), String> {
+        self.check_in_place()?;
         let layout = self.layout(cluster, false);
         let staged = self.layout(cluster, true);
         let base = staged.root.join(STAGED_BASE);
@@ -179,12 +200,13 @@ impl ArchiveWriter {
 
     /// Removes the staged files.
     pub fn discard_staged(&self) -> Result<(), String> {
+        self.check_in_place()?;
         let staging = self.root.join(STAGING);
         unless_missing(fs::remove_dir_all(&staging)).map_err(cannot("remove", &staging))
     }
 
-    /// Removes the files that no restore to `cutoff` or to a later time needs. Returns the number
-    /// of bases that it has removed.
+    /// Removes the files that no restore to the wall time `cutoff`, or to a later time, needs.
+    /// Returns the number of bases that it has removed.
     ///
     /// The base that becomes the oldest is verified first. The older bases go before their entries,
     /// so after a crash each remaining base still has its entries.
@@ -194,10 +216,11 @@ impl ArchiveWriter {
         };
         let can_be_oldest = |position: &usize| {
             let index = bases[*position];
-            base_file::describe(&layout, index).is_ok_and(|base| base.log_time < cutoff)
+            base_file::describe(&layout, index).is_ok_and(|base| base.taken_at < cutoff)
                 && base_file::verify(&layout, index, cancellation).is_ok()
         };
         let oldest = (1..bases.len()).rev().find(can_be_oldest).unwrap_or(0);
+        self.check_in_place()?;
         for index in &bases[..oldest] {
             remove(&layout.base(*index))?;
         }
@@ -207,6 +230,7 @@ impl ArchiveWriter {
             if start > upto || cancellation.is_cancelled() {
                 break;
             }
+            self.check_in_place()?;
             for span in layout.spans_in(start)? {
                 if span.last <= upto {
                     remove(&layout.entries(&span))?;
@@ -232,13 +256,17 @@ impl ArchiveWriter {
         Layout { root, cluster }
     }
 
-    /// Fails if the directory is gone. A write would create it again, without a base.
+    /// Fails unless the directory has the file that this writer has locked. A write would create a
+    /// missing directory again, or would change the archive of another cluster.
     fn check_in_place(&self) -> Result<(), String> {
-        if self.root.join(LOCK).is_file() {
+        let locked = self.lock.file().metadata();
+        if let (Ok(locked), Ok(found)) = (locked, fs::metadata(self.root.join(LOCK)))
+            && is_same_file(&locked, &found)
+        {
             return Ok(());
         }
         Err(format!(
-            "{} was moved, removed or unmounted; put it back, or restart the archiver",
+            "{} was moved, replaced or unmounted; put it back, or restart the archiver",
             self.root.display()
         ))
     }
@@ -283,6 +311,19 @@ impl StagedBase {
         self.unsynced_bytes = 0;
         quorate_durable::sync_all(&self.file).map_err(cannot("sync", &self.path))
     }
+}
+
+#[cfg(unix)]
+fn is_same_file(first: &fs::Metadata, second: &fs::Metadata) -> bool {
+    use std::os::unix::fs::MetadataExt;
+
+    (first.dev(), first.ino()) == (second.dev(), second.ino())
+}
+
+/// Windows does not move a directory with an open file.
+#[cfg(not(unix))]
+const fn is_same_file(_: &fs::Metadata, _: &fs::Metadata) -> bool {
+    true
 }
 
 /// Opens or creates a file that only its owner may read, because a state can hold secrets.

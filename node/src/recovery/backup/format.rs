@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::{ClusterName, Index, LogTime, Membership, Wire};
+use quorate_consensus_api::{ClusterName, GroupId, Index, LogTime, Membership, Wire};
 use quorate_replica::ClusterVersion;
 use quorate_serde_check::PayloadSchema;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -293,6 +293,9 @@ fn encode_description(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
         out.put_u32_le(part.len() as u32);
         out.put_slice(part);
     }
+    if let Some(group) = info.group {
+        (group, info.is_local).put(&mut out);
+    }
     out.freeze()
 }
 
@@ -310,9 +313,17 @@ fn read_description(mut from: Bytes) -> Option<(BackupInfo, PayloadSchema)> {
     let service = take_text(from)?;
     let membership = Membership::decode(&take_field(from)?).ok()?;
     let commands = PayloadSchema::decode(&take_field(from)?);
+    let (group, is_local) = if from.is_empty() {
+        (None, false)
+    } else {
+        let (group, is_local) = <(GroupId, bool)>::take(from).ok()?;
+        (Some(group), is_local)
+    };
     let checksum = 0;
     let info = BackupInfo {
         cluster,
+        group,
+        is_local,
         engine,
         service,
         index,

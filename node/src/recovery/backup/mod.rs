@@ -18,7 +18,7 @@ use std::{fmt, io};
 use jiff::Timestamp;
 use quorate_consensus_api::internal::{Explain, Explanation};
 use quorate_consensus_api::{
-    ClusterName, Index, LogTime, Membership, NodeId, StartError, StorageError,
+    ClusterName, GroupId, Index, LogTime, Membership, NodeId, StartError, StorageError,
 };
 use quorate_replica::ClusterVersion;
 use thiserror::Error;
@@ -32,6 +32,12 @@ use crate::recovery::backup::format::BackupReader;
 pub struct BackupInfo {
     /// The name of the source cluster.
     pub cluster: ClusterName,
+    /// The group of the source on its host, which is 0 for a single node. `None` in the backups of
+    /// releases before 0.1.4, and in those of [`write_backup`](crate::write_backup).
+    pub group: Option<GroupId>,
+    /// Whether [`Node::backup_local`](crate::Node::backup_local) has taken the backup, so that it
+    /// may lack acknowledged writes.
+    pub is_local: bool,
     /// The engine of the source cluster. A backup can be restored on any engine.
     pub engine: String,
     /// The compiler's name for the state machine's type. Use it only in messages, because the type
@@ -41,7 +47,7 @@ pub struct BackupInfo {
     pub index: Index,
     /// The log time of the state, which is the time at which its last entry was proposed.
     pub log_time: LogTime,
-    /// The time of the backup, by the wall clock of the member that took it.
+    /// The time at which the backup began, by the wall clock of the member that took it.
     pub taken_at: LogTime,
     /// The membership as of `index`.
     pub membership: Membership,
@@ -109,11 +115,19 @@ impl fmt::Display for BackupInfo {
             .map(NodeId::to_string)
             .collect::<Vec<_>>()
             .join(", ");
-        writeln!(
+        f.write_str("backup of ")?;
+        if let Some(group) = self.group.filter(|group| *group != GroupId::ZERO) {
+            write!(f, "group {group} of ")?;
+        }
+        let taken_at = Utc(self.taken_at);
+        write!(
             f,
-            "backup of cluster {cluster} (engine {engine}), taken at {}",
-            Utc(self.taken_at)
+            "cluster {cluster} (engine {engine}), taken at {taken_at}"
         )?;
+        if self.is_local {
+            f.write_str(" without a majority")?;
+        }
+        writeln!(f)?;
         write!(f, "holds every entry up to {index}")?;
         match self.log_time {
             LogTime::ZERO => writeln!(f, "; nothing was proposed yet")?,

@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 use bytes::Bytes;
 use futures::FutureExt;
 use quorate_consensus_api::{
-    Clock, Error, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
+    Clock, Error, LogTime, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
 };
 use quorate_replica::ReadLevel;
 use quorate_replica::internal::{SnapshotHeader, panic_message};
@@ -45,8 +45,7 @@ impl<S: StateMachine, D> Node<S, D> {
     /// [`Error::Refused`] with the error of `to`. Without a leader the error is
     /// [`Error::NoLeader`]; [`backup_local`](Self::backup_local) needs no leader.
     pub async fn backup(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
-        self.read_barrier(ReadLevel::Linearizable).await?;
-        self.backup_local(to).await
+        self.take_backup(to, false).await
     }
 
     /// Writes a backup like [`backup`](Self::backup), but of the state that this node has applied.
@@ -60,6 +59,19 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         to: impl AsyncWrite + Unpin + Send,
     ) -> Result<BackupInfo, Error> {
+        self.take_backup(to, true).await
+    }
+
+    async fn take_backup(
+        &self,
+        to: impl AsyncWrite + Unpin + Send,
+        is_local: bool,
+    ) -> Result<BackupInfo, Error> {
+        // The backup has every write that was acknowledged before this time.
+        let taken_at = SystemClock::new().wall();
+        if !is_local {
+            self.read_barrier(ReadLevel::Linearizable).await?;
+        }
         let upto = self.take_snapshot().await?;
         let snapshots = self
             .shared()
@@ -77,7 +89,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let Some(snapshot) = newest else {
             return Err(refused(format!("the snapshot of entry {upto} is gone")));
         };
-        let mut info = self.describe(&*snapshot).await?;
+        let mut info = self.describe(&*snapshot, taken_at, is_local).await?;
         let mut done = 0;
         let write_error = |done| {
             move |error: io::Error| {
@@ -99,17 +111,24 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Returns the description of a backup of `snapshot`, with checksum 0.
-    async fn describe(&self, snapshot: &dyn SnapshotReader) -> Result<BackupInfo, Error> {
+    async fn describe(
+        &self,
+        snapshot: &dyn SnapshotReader,
+        taken_at: LogTime,
+        is_local: bool,
+    ) -> Result<BackupInfo, Error> {
         let first_chunk = read_chunk(snapshot, 0).await?;
         let header =
             SnapshotHeader::read_from(&mut &*first_chunk).map_err(|failure| refused(failure.0))?;
         Ok(BackupInfo {
             cluster: self.cluster().clone(),
+            group: Some(self.group()),
+            is_local,
             engine: self.shared().engine.0.to_owned(),
             service: self.shared().service.name.to_owned(),
             index: snapshot.mark().index,
             log_time: header.time,
-            taken_at: SystemClock::new().wall(),
+            taken_at,
             membership: snapshot.mark().membership.clone(),
             version: header.version,
             state_bytes: snapshot.len(),

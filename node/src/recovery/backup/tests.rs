@@ -11,6 +11,8 @@ use super::*;
 fn info(state_bytes: u64) -> BackupInfo {
     BackupInfo {
         cluster: ClusterName::new("orders").unwrap(),
+        group: Some(GroupId::ZERO),
+        is_local: false,
         engine: "raft".to_owned(),
         service: "orders::Orders".to_owned(),
         index: Index(70),

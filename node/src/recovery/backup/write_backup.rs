@@ -38,6 +38,8 @@ pub fn write_backup<S: StateMachine>(
         cluster,
         engine: "none".to_owned(),
         service: type_name::<S>().to_owned(),
+        group: None,
+        is_local: false,
         index: Index(1),
         log_time: LogTime::ZERO,
         taken_at: LogTime::ZERO,

@@ -8,15 +8,16 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
 use quorate_consensus_api::{
-    ChangePosition, Entry, Generation, Index, NodeId, SnapshotMark, StorageError,
+    ChangePosition, Entry, Generation, Index, LogTime, NodeId, SnapshotMark, StorageError,
 };
 use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::recovery::backup::BackupInfo;
 use crate::recovery::backup::format::BackupReader;
-use crate::recovery::history::base::BaseSnapshot;
+use crate::recovery::backup::signature::ServiceSignature;
+use crate::recovery::history::base::{BaseBackup, BaseSnapshot};
 use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
-use crate::worker::block_on::block_on;
+use crate::worker::block_on::{Owner, block_on, block_on_owned};
 
 /// A backup file as a [`History`], which has one state and no entries.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ impl BackupHistory {
     pub fn open(path: impl Into<PathBuf>) -> Result<Self, HistoryError> {
         let path = path.into();
         let (_, backup) = open_file(&path)?;
-        let info = HistoryInfo::new(backup.cluster, backup.engine, backup.index);
+        let info = backup.history_info();
         Ok(Self { path, info })
     }
 }
@@ -58,6 +59,20 @@ fn open_file(path: &Path) -> Result<(Base, BackupInfo), HistoryError> {
 }
 
 impl BackupInfo {
+    /// Describes a history that ends with this backup.
+    pub(crate) fn history_info(&self) -> HistoryInfo {
+        HistoryInfo {
+            group: self.group,
+            is_local: self.is_local,
+            complete_until: if self.is_local {
+                LogTime::ZERO
+            } else {
+                self.taken_at
+            },
+            ..HistoryInfo::new(self.cluster.clone(), &self.engine, self.index)
+        }
+    }
+
     /// Checks that the backup holds the state at `until`.
     ///
     /// # Errors
@@ -92,28 +107,41 @@ impl Base {
     pub fn from_backup(
         backup: impl Read + Send + 'static,
     ) -> Result<(Self, BackupInfo), HistoryError> {
-        let backup = block_on(BackupReader::open(Blocking(Box::new(backup))))?;
+        let source: Source = Box::new(Blocking(Box::new(backup)));
+        let backup = block_on(BackupReader::open(source))?;
         let info = backup.info.clone();
+        let service = backup.service.clone();
+        let base = Self::of_backup(&info, service, StateReader::new(backup, None));
+        Ok((base, info))
+    }
+
+    /// Returns the base of the backup `info`, which `service` took.
+    pub(super) fn of_backup(
+        info: &BackupInfo,
+        service: ServiceSignature,
+        state: impl Read + Send + 'static,
+    ) -> Self {
         // A backup has no generation. Zero would mean that the state begins a new cluster.
         let mark = SnapshotMark {
             index: info.index,
             generation: Generation::new(1, NodeId(1)),
             membership: info.membership.clone(),
         };
-        let chunk = Bytes::new();
-        let base = Self {
+        Self {
             hard_state: Bytes::new(),
             membership: info.membership.clone(),
             time: info.log_time,
             needs_database: false,
-            service: Some(backup.service.clone()),
+            backup: Some(BaseBackup {
+                info: info.clone(),
+                service,
+            }),
             snapshot: Some(BaseSnapshot {
                 mark,
                 len: info.state_bytes,
-                bytes: Box::new(StateReader { backup, chunk }),
+                bytes: Box::new(state),
             }),
-        };
-        Ok((base, info))
+        }
     }
 }
 
@@ -131,18 +159,39 @@ impl AsyncRead for Blocking {
     }
 }
 
-/// A reader of the state in a backup.
-struct StateReader {
-    backup: BackupReader<Blocking>,
+/// The bytes of a backup.
+pub(super) type Source = Box<dyn AsyncRead + Unpin + Send>;
+
+/// A blocking reader of the state in a backup. Its errors contain a
+/// [`BackupError`](crate::BackupError).
+pub(super) struct StateReader {
+    pub(super) backup: BackupReader<Source>,
     /// The verified bytes that have not been read yet.
     chunk: Bytes,
+    /// Ends the wait for a source that may never deliver the rest, such as a connection.
+    owner: Option<Owner>,
+}
+
+impl StateReader {
+    pub(super) const fn new(backup: BackupReader<Source>, owner: Option<Owner>) -> Self {
+        Self {
+            backup,
+            chunk: Bytes::new(),
+            owner,
+        }
+    }
 }
 
 impl Read for StateReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.chunk.is_empty() {
-            let chunk = block_on(self.backup.chunk()).map_err(io::Error::other)?;
-            self.chunk = chunk.unwrap_or_default();
+            let reading = self.backup.chunk();
+            let chunk = match &mut self.owner {
+                Some(owner) => block_on_owned(owner, reading),
+                None => Some(block_on(reading)),
+            };
+            let chunk = chunk.ok_or_else(|| io::Error::other("the restore was cancelled"))?;
+            self.chunk = chunk.map_err(io::Error::other)?.unwrap_or_default();
         }
         let len = out.len().min(self.chunk.len());
         self.chunk.copy_to_slice(&mut out[..len]);

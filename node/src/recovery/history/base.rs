@@ -11,6 +11,7 @@ use quorate_consensus_api::{
 };
 use quorate_replica::internal::{AnyApplier, StoredOrigin};
 
+use crate::recovery::backup::BackupInfo;
 use crate::recovery::backup::signature::ServiceSignature;
 use crate::recovery::history::HistoryError;
 use crate::worker::block_on::block_on;
@@ -25,9 +26,17 @@ pub struct Base {
     pub(crate) membership: Membership,
     pub(crate) time: LogTime,
     pub(crate) needs_database: bool,
-    /// The service that wrote the state. Only a backup names its service.
-    pub(crate) service: Option<ServiceSignature>,
+    /// The backup that holds the state, unless a log does.
+    pub(crate) backup: Option<BaseBackup>,
     pub(crate) snapshot: Option<BaseSnapshot>,
+}
+
+/// The description of the backup of a [`Base`].
+#[derive(Debug)]
+pub(crate) struct BaseBackup {
+    pub(crate) info: BackupInfo,
+    /// The service that wrote the state.
+    pub(crate) service: ServiceSignature,
 }
 
 /// The snapshot of a [`Base`].
@@ -67,9 +76,17 @@ impl Base {
     /// # Errors
     /// [`HistoryError::Backup`] if the base is a backup whose commands have another schema.
     pub fn check_service(&self, service: &ServiceSignature) -> Result<(), HistoryError> {
-        match &self.service {
-            Some(writer) => Ok(service.check_reads(writer)?),
+        match &self.backup {
+            Some(backup) => Ok(service.check_reads(&backup.service)?),
             None => Ok(()),
+        }
+    }
+
+    /// Returns the bytes of the snapshot, which are empty for the initial state.
+    pub(crate) fn into_bytes(self) -> Box<dyn Read + Send> {
+        match self.snapshot {
+            Some(snapshot) => snapshot.bytes,
+            None => Box::new(io::empty()),
         }
     }
 

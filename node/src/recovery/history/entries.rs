@@ -35,12 +35,6 @@ impl<H: History> EntriesUntil<H> {
         self.next
     }
 
-    /// Reads and drops all remaining entries. Returns the first position that the end excludes.
-    pub(crate) fn find_end(mut self) -> Result<ChangePosition, HistoryError> {
-        self.try_for_each(|piece| piece.map(drop))?;
-        Ok(self.next)
-    }
-
     /// Reads the next piece. It is empty at the end.
     fn read(&mut self) -> Result<Vec<Entry>, HistoryError> {
         if matches!(self.until, Until::Position(end) if end <= self.next) {

@@ -6,7 +6,11 @@ use bytes::Bytes;
 use quorate_consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionOp};
 use quorate_replica::internal::{InternalRequest, RequestHeader, is_agreement};
 
+use crate::recovery::history::reach::Reach;
 use crate::recovery::history::{History, HistoryError, Until, entries_until};
+
+/// Size in bytes of the entries after the end at which the count stops.
+const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 /// The part of a [`History`] that a restore leaves out. Its `Display` output is meant for
 /// operators.
@@ -26,6 +30,11 @@ pub struct Loss {
     pub unreadable: Option<HistoryError>,
     /// The log time of the restored state.
     pub state_time: LogTime,
+    /// The number of further entries that are left out. The other fields count only about 16 MiB of
+    /// entries, so that the work does not depend on the length of the history.
+    pub uncounted_entries: u64,
+    /// The faults of the history that do not prevent the restore.
+    pub warnings: Vec<String>,
     /// The highest index that the history knows to be committed.
     committed: Index,
     /// The kind of the item at `from`, if the operator has named that position.
@@ -51,15 +60,11 @@ impl Loss {
     /// # Errors
     /// [`HistoryError`] if the history does not reach `until`.
     pub fn of(history: &mut dyn History, until: Until) -> Result<Self, HistoryError> {
-        let base = history.base(until)?;
-        let mut state_time = base.time();
-        let mut kept = entries_until(&mut *history, base.index(), until);
-        for piece in &mut kept {
-            let times = piece?.into_iter().map(|entry| entry.time);
-            state_time = times.fold(state_time, LogTime::max);
-        }
-        let from = kept.next_position();
-        drop(base);
+        let Reach {
+            end: from,
+            time: state_time,
+            ..
+        } = Reach::of(history, until)?;
         let mut loss = Self {
             from,
             entries: 0,
@@ -67,13 +72,27 @@ impl Loss {
             times: None,
             unreadable: None,
             state_time,
+            uncounted_entries: 0,
+            warnings: history.warnings(),
             committed: history.info().committed,
             first: None,
         };
-        for piece in entries_until(history, from.index.prev(), Until::End) {
+        let last = history.info().last;
+        let mut read_bytes = 0;
+        for piece in entries_until(&mut *history, from.index.prev(), Until::End) {
             match piece {
-                Ok(entries) => entries.iter().for_each(|entry| loss.add(entry)),
+                Ok(entries) => {
+                    for entry in &entries {
+                        read_bytes += entry.record_len();
+                        loss.add(entry);
+                    }
+                }
                 Err(error) => loss.unreadable = Some(error),
+            }
+            if read_bytes >= COUNTED_BYTES_MAX {
+                let counted = from.index.prev().0.saturating_add(loss.entries);
+                loss.uncounted_entries = last.0.saturating_sub(counted);
+                break;
             }
         }
         loss.first = loss.first.filter(|_| until == Until::Position(from));
@@ -192,6 +211,13 @@ impl fmt::Display for Loss {
                 Until::Time(last)
             )?;
         }
+        if self.uncounted_entries > 0 {
+            let entries = self.uncounted_entries;
+            write!(
+                f,
+                "\n* further entries that are lost, and were not read: {entries}"
+            )?;
+        }
         if let Some(error) = &self.unreadable {
             write!(f, "\n* more may follow: {error}")?;
         }
@@ -203,9 +229,12 @@ impl fmt::Display for Loss {
                 self.last_kept()
             )?;
         }
-        match self.first.and_then(Item::recurrence) {
-            Some(recurrence) => write!(f, "\n* position {from} is {recurrence}"),
-            None => Ok(()),
+        if let Some(recurrence) = self.first.and_then(Item::recurrence) {
+            write!(f, "\n* position {from} is {recurrence}")?;
         }
+        for warning in &self.warnings {
+            write!(f, "\nWarning: {warning}")?;
+        }
+        Ok(())
     }
 }

@@ -10,9 +10,11 @@ mod commands;
 mod entries;
 mod error;
 mod loss;
+mod open_backup;
+pub(crate) mod reach;
 mod until;
 
-use quorate_consensus_api::{ClusterName, Entry, Index};
+use quorate_consensus_api::{ClusterName, Entry, GroupId, Index, LogTime};
 
 pub use self::backup::BackupHistory;
 pub use self::base::Base;
@@ -21,6 +23,7 @@ pub use self::entries::{EntriesUntil, entries_until};
 pub use self::error::HistoryError;
 pub use self::loss::Loss;
 pub(crate) use self::loss::last_before;
+pub use self::open_backup::OpenBackup;
 pub use self::until::{ParseUntilError, Until};
 
 /// A source of past states of a cluster, and of the entries that followed them. All methods block,
@@ -43,6 +46,11 @@ pub trait History: Send {
     /// # Errors
     /// [`HistoryError::Unreachable`] if the history continues only after a gap or after damage.
     fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError>;
+
+    /// Returns the faults that the last call of [`base`](Self::base) has worked around.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// The description of a [`History`].
@@ -58,6 +66,14 @@ pub struct HistoryInfo {
     /// The highest index that is known to be committed. It is below `last` only in the log of a
     /// member, whose further entries the cluster may have applied or replaced.
     pub committed: Index,
+    /// The group on its host, which is 0 for a single node. `None` if the source does not name it.
+    pub group: Option<GroupId>,
+    /// Whether the source is a backup that was taken without a majority.
+    pub is_local: bool,
+    /// The history has every write that was acknowledged before this time.
+    pub(crate) complete_until: LogTime,
+    /// The periods in which log time differed from the wall clocks.
+    pub(crate) clock_faults: Vec<(LogTime, LogTime)>,
 }
 
 impl HistoryInfo {
@@ -68,6 +84,10 @@ impl HistoryInfo {
             engine: engine.into(),
             last,
             committed: last,
+            group: None,
+            is_local: false,
+            complete_until: LogTime::ZERO,
+            clock_faults: Vec::new(),
         }
     }
 }
@@ -84,6 +104,10 @@ impl<H: History + ?Sized> History for &mut H {
     fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
         (**self).entries(first)
     }
+
+    fn warnings(&self) -> Vec<String> {
+        (**self).warnings()
+    }
 }
 
 impl<H: History + ?Sized> History for Box<H> {
@@ -97,5 +121,9 @@ impl<H: History + ?Sized> History for Box<H> {
 
     fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
         (**self).entries(first)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        (**self).warnings()
     }
 }

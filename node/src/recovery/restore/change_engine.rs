@@ -1,14 +1,12 @@
 //! [`change_engine`]: migrates a stopped cluster to another engine through a snapshot.
 
-use std::future::poll_fn;
-
-use bytes::Bytes;
 use quorate_consensus_api::{
-    Batch, ClusterName, Engine, EngineName, Generation, Identity, Incarnation, Index, LogStorage,
-    LogSummary, Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError,
-    StoreId, WriteSeq,
+    ClusterName, Engine, Index, LogStorage, Membership, NodeId, SnapshotMark, StartError,
 };
 
+use crate::recovery::history::base::read_snapshot;
+use crate::recovery::restore::new_log::{NewLog, cluster_name, identity};
+use crate::recovery::restore::snapshot_copy::copy_snapshot;
 use crate::start_checks::{is_checkpoint, refuse};
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
@@ -35,27 +33,24 @@ pub async fn change_engine<Old: Engine, New: Engine>(
     old: (NodeId, impl LogStorage),
     new: (NodeId, impl LogStorage),
 ) -> Result<Index, StartError> {
-    let cluster = ClusterName::new(cluster).ok_or(StartError::ClusterName {
-        name: cluster.to_owned(),
-    })?;
+    let cluster = cluster_name(cluster)?;
     let (old_node, old) = old;
     let (node, new) = new;
-    let moved =
-        run_on_thread(move || block_on(copy::<Old, New>(cluster, old_node, old, node, new))).await;
+    let moved = run_on_thread(move || copy::<Old, New>(cluster, old_node, old, node, new)).await;
     moved.map_err(|failure| refuse(node, failure.0))?
 }
 
 /// Copies the snapshot. Runs on its own thread, because opening and closing a log block.
-async fn copy<Old: Engine, New: Engine>(
+fn copy<Old: Engine, New: Engine>(
     cluster: ClusterName,
     old_node: NodeId,
     mut old: impl LogStorage,
     node: NodeId,
-    mut new: impl LogStorage,
+    new: impl LogStorage,
 ) -> Result<Index, StartError> {
     let refuse = |node, problem: &str| refuse(node, problem.to_owned());
     old.attach(&identity(&cluster, old_node, Old::NAME))?;
-    let Some(snapshot) = old.snapshots().latest().await? else {
+    let Some(snapshot) = block_on(old.snapshots().latest())? else {
         return Err(refuse(
             old_node,
             "it holds no snapshot to take along; run it until it has taken one",
@@ -73,70 +68,18 @@ async fn copy<Old: Engine, New: Engine>(
             "a membership change is in progress; let it end first",
         )
     })?;
-    attach_empty(&cluster, node, New::NAME, &mut new).await?;
-    // Generation zero is below every generation of the new engine.
-    let mark = SnapshotMark {
-        index: snapshot.mark().index,
-        generation: Generation::ZERO,
-        membership,
-    };
-    let mut copy = new.snapshots().begin(&mark).await?;
-    while copy.len() < snapshot.len() {
-        copy.append(
-            snapshot
-                .read_at(copy.len(), SNAPSHOT_CHUNK_BYTES_MAX)
-                .await?,
-        )
-        .await?;
-    }
-    copy.finish().await?;
-    begin_after_snapshot(&mut new, mark).await
-}
-
-/// Attaches `new` as the log of `node`. Fails unless the log is empty.
-pub(crate) async fn attach_empty(
-    cluster: &ClusterName,
-    node: NodeId,
-    engine: EngineName,
-    new: &mut impl LogStorage,
-) -> Result<(), StartError> {
-    // An interrupted attempt may have left a snapshot without a log. The node would start from that
-    // snapshot.
-    if new.attach(&identity(cluster, node, engine))?.outline == LogSummary::default()
-        && new.snapshots().latest().await?.is_none()
-    {
-        return Ok(());
-    }
-    Err(refuse(
+    let new_log = NewLog {
+        cluster,
         node,
-        "it is not empty; choose an empty directory".to_owned(),
-    ))
-}
-
-/// Initializes a new log to follow a snapshot that is already stored. Returns the snapshot's last
-/// index.
-pub(crate) async fn begin_after_snapshot(
-    new: &mut impl LogStorage,
-    mark: SnapshotMark,
-) -> Result<Index, StartError> {
-    begin_with(new, mark, None).await
-}
-
-/// Initializes a new log like [`begin_after_snapshot`], with an optional hard state.
-pub(crate) async fn begin_with(
-    new: &mut impl LogStorage,
-    mark: SnapshotMark,
-    hard_state: Option<Bytes>,
-) -> Result<Index, StartError> {
-    let upto = mark.index;
-    let generation = mark.generation;
-    let batch: Batch = [Op::SnapshotMark(mark), Op::Compact { upto, generation }]
-        .into_iter()
-        .chain(hard_state.map(Op::HardState))
-        .collect();
-    new.submit(WriteSeq(1), batch)?;
-    while poll_fn(|cx| new.poll_durable(cx)).await? < WriteSeq(1) {}
-    Ok(upto)
+        engine: New::NAME,
+        membership,
+        continuation: None,
+    };
+    let index = snapshot.mark().index;
+    let mut state = read_snapshot(snapshot.into(), 0);
+    copy_snapshot(&mut state, index, &new_log, new, None)
+        .map_err(|error| error.into_start_error(node))?;
+    Ok(index)
 }
 
 /// Returns the snapshot's members and addresses without their store IDs, because the stores are
@@ -160,17 +103,4 @@ fn members_without_stores(mark: &SnapshotMark) -> Option<Membership> {
         }
     }
     Some(new)
-}
-
-/// Returns the identity of a node whose log is not open yet.
-pub(crate) fn identity(cluster: &ClusterName, node: NodeId, engine: EngineName) -> Identity {
-    let store = StoreId::default();
-    let incarnation = Incarnation::default();
-    Identity {
-        cluster: cluster.clone(),
-        node,
-        engine,
-        store,
-        incarnation,
-    }
 }

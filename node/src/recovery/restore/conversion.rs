@@ -30,11 +30,11 @@ use quorate_replica::internal::{
 use quorate_text::program_name;
 
 use crate::recovery::history::{History, HistoryError, Until, entries_until};
-use crate::recovery::restore::change_engine::identity;
 use crate::recovery::restore::engine_kind::EngineKind;
 use crate::recovery::restore::merged_history::{MemberLog, MergedHistory};
-use crate::recovery::restore::restore_history::{NewLog, Restore};
-use crate::recovery::restore::unsafe_recovery::{UnsafeRecovery, cluster_name};
+use crate::recovery::restore::new_log::{NewLog, cluster_name, identity};
+use crate::recovery::restore::restore_history::Restore;
+use crate::recovery::restore::unsafe_recovery::UnsafeRecovery;
 
 const COPY_AGAIN: &str = "stop all members, and copy their logs again";
 const START_OLD: &str = "start the cluster on its old engine";

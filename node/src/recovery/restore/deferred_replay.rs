@@ -256,7 +256,7 @@ fn replay(
         // A replay uses only the snapshot and the hard state.
         time: LogTime::ZERO,
         needs_database: false,
-        service: None,
+        backup: None,
         snapshot: header.snapshot.map(|(mark, len)| BaseSnapshot {
             mark,
             len,

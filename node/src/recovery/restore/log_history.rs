@@ -43,7 +43,7 @@ impl<R: LogReader> History for LogHistory<R> {
             membership: self.first_membership.clone(),
             time,
             needs_database: self.needs_database,
-            service: None,
+            backup: None,
             snapshot: newest.map(|newest| BaseSnapshot {
                 mark: newest.mark().clone(),
                 len: newest.len(),

@@ -1,70 +1,25 @@
 //! [`Restore`]: initializes the log of a new cluster's member with a past state from a backup, an
-//! archive or a stopped node's directory.
+//! archive or a stopped node's directory. Every restore and recovery runs through it.
 
+use std::any::type_name;
 use std::io::{self, Write};
 
-use quorate_consensus_api::{
-    ChangePosition, ClusterName, EngineName, Generation, Index, LogStorage, Membership, NodeId,
-    SnapshotMark, StateMachine,
-};
-use quorate_replica::Applier;
-use quorate_replica::internal::ClusterContinuation;
+use quorate_consensus_api::{ChangePosition, Failure, Index, LogStorage, StateMachine};
+use quorate_replica::internal::{AnyApplier, ClusterVersionInternals};
+use quorate_replica::{Applier, ClusterVersion};
 use tokio::sync::watch;
 
 use crate::recovery::backup::signature::ServiceSignature;
+use crate::recovery::backup::{BackupError, BackupInfo};
+use crate::recovery::history::reach::Reach;
 use crate::recovery::history::{Base, History, HistoryError, Until, entries_until};
-use crate::recovery::restore::change_engine::{attach_empty, begin_after_snapshot, begin_with};
 use crate::recovery::restore::deferred_replay;
 use crate::recovery::restore::deferred_replay::Header;
+use crate::recovery::restore::new_log::NewLog;
 use crate::recovery::restore::replay::{End, Replay};
-use crate::recovery::restore::unsafe_recovery::{NewCluster, cluster_name};
-use crate::start_checks::{check_members, refuse};
+use crate::recovery::restore::snapshot_copy::copy_snapshot;
+use crate::start_checks::refuse;
 use crate::worker::block_on::{WriteSnapshot, block_on};
-
-/// The identity of a new log: its cluster, its node, its engine and its first membership.
-#[derive(Debug)]
-pub struct NewLog {
-    pub(super) cluster: ClusterName,
-    pub(super) node: NodeId,
-    pub(super) engine: EngineName,
-    pub(super) membership: Membership,
-    /// The cluster that the log continues, in a change of engine.
-    pub(super) continuation: Option<ClusterContinuation>,
-}
-
-impl NewLog {
-    /// Describes the log of `node`, an initial member of `cluster`.
-    ///
-    /// # Errors
-    /// [`HistoryError::Log`] if the name or the members are invalid.
-    pub fn new(
-        cluster: &NewCluster,
-        node: NodeId,
-        engine: EngineName,
-    ) -> Result<Self, HistoryError> {
-        Ok(Self {
-            membership: check_members(node, &cluster.members)?,
-            cluster: cluster_name(&cluster.name)?,
-            node,
-            engine,
-            continuation: None,
-        })
-    }
-
-    fn attach(&self, log: &mut impl LogStorage) -> Result<(), HistoryError> {
-        let attached = attach_empty(&self.cluster, self.node, self.engine, log);
-        Ok(block_on(attached)?)
-    }
-
-    fn first_mark(self, index: Index) -> SnapshotMark {
-        // Generation zero is below every generation of the new cluster.
-        SnapshotMark {
-            index,
-            generation: Generation::ZERO,
-            membership: self.membership,
-        }
-    }
-}
 
 /// A restore that is ready to run. All methods block.
 #[derive(Debug)]
@@ -85,8 +40,8 @@ impl<H: History> Restore<H> {
     /// # Errors
     /// [`HistoryError`] if the history does not reach `until`, or has no entry before it.
     pub fn new(mut history: H, until: Until, new: NewLog) -> Result<Self, HistoryError> {
-        let base = history.base(until)?;
-        let end = End::Before(entries_until(&mut history, base.index(), until).find_end()?);
+        let Reach { base, end, .. } = Reach::of(&mut history, until)?;
+        let end = End::Before(end);
         if end.last() == Index::ZERO {
             let problem = format!("no entry precedes {until}; bootstrap an empty cluster instead");
             return Err(HistoryError::Source(problem));
@@ -125,14 +80,63 @@ impl<H: History> Restore<H> {
         machine: S,
     ) -> Result<S, HistoryError> {
         self.base.check_service(&ServiceSignature::of::<S>())?;
+        if let Some(backup) = self.unchanged_backup() {
+            return self.restore_backup(&backup, log, machine);
+        }
         let until = self.until();
         self.new.attach(&mut log)?;
         let mut applier = Applier::open(machine, self.base.membership().clone())?;
         let mut replay = Replay::new(applier.erased_mut(), self.base, self.end, self.new.node)?;
         replay.apply(entries_until(self.history, replay.applied(), until))?;
         let mark = replay.save(&*log.snapshots(), &self.new.first_mark(self.end.last()))?;
-        block_on(begin_after_snapshot(&mut log, mark))?;
+        self.new.begin(&mut log, mark.index)?;
         Ok(applier.into_machine())
+    }
+
+    /// Returns the description of the base, if that is a backup and no entry follows it.
+    fn unchanged_backup(&self) -> Option<BackupInfo> {
+        let backup = self.base.backup.as_ref()?;
+        (backup.info.index == self.end.last()).then(|| backup.info.clone())
+    }
+
+    /// Copies the base into `log`, and restores it into `machine`.
+    fn restore_backup<S: StateMachine>(
+        self,
+        backup: &BackupInfo,
+        log: impl LogStorage,
+        machine: S,
+    ) -> Result<S, HistoryError> {
+        let restore = || {
+            let mut applier = Applier::open(machine, self.new.membership.clone())?;
+            let persisted = applier.erased().persisted_index().unwrap_or_default();
+            if persisted > Index::ZERO {
+                return Err(HistoryError::State(Failure(format!(
+                    "it has a state of its own already, up to entry {persisted}; let it begin with none"
+                ))));
+            }
+            let supported = ClusterVersion::with_machine(applier.machine().machine_version());
+            let checked = supported.check(backup.version, "the backup");
+            checked.map_err(Failure::from)?;
+            self.copy_base(log, Some(applier.erased_mut()))?;
+            Ok(applier.into_machine())
+        };
+        restore().map_err(|error| match error {
+            HistoryError::State(Failure(cause)) => HistoryError::Backup(BackupError::State {
+                found: backup.service.clone(),
+                expected: type_name::<S>().to_owned(),
+                cause,
+            }),
+            error => error,
+        })
+    }
+
+    fn copy_base(
+        self,
+        log: impl LogStorage,
+        applier: Option<&mut AnyApplier>,
+    ) -> Result<(), HistoryError> {
+        let mut state = self.base.into_bytes();
+        copy_snapshot(&mut state, self.end.last(), &self.new, log, applier)
     }
 
     /// Initializes the empty `log` with the base and the entries, which the node applies at its
@@ -141,6 +145,9 @@ impl<H: History> Restore<H> {
     /// # Errors
     /// [`HistoryError`] if `log` is not empty, or if reading or writing fails.
     pub fn defer(mut self, mut log: impl LogStorage) -> Result<(), HistoryError> {
+        if self.unchanged_backup().is_some() {
+            return self.copy_base(log, None);
+        }
         let last = self.end.last();
         self.new.attach(&mut log)?;
         let (_owner, owned) = watch::channel(());
@@ -149,8 +156,7 @@ impl<H: History> Restore<H> {
         self.copy_to(&mut copy)?;
         // The log comes first: a node refuses a log without its snapshot, but would start from a
         // snapshot without a log.
-        let hard_state = self.new.continuation.map(|it| it.hard_state());
-        block_on(begin_with(&mut log, self.new.first_mark(last), hard_state))?;
+        self.new.begin(&mut log, last)?;
         Ok(copy.finish()?)
     }
 

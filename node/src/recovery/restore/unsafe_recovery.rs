@@ -23,13 +23,13 @@ use quorate_consensus_api::{
 use quorate_replica::internal::{StoredOrigin, without_stores};
 
 use crate::recovery::history::{History, HistoryError, HistoryInfo};
-use crate::recovery::restore::change_engine::identity;
 use crate::recovery::restore::deferred_replay;
 use crate::recovery::restore::engine_kind::EngineKind;
 use crate::recovery::restore::log_history::LogHistory;
 use crate::recovery::restore::merged_history::MemberLog;
-use crate::recovery::restore::restore_history::{NewLog, Restore};
-use crate::start_checks::{check_members, is_checkpoint, refuse};
+use crate::recovery::restore::new_log::{NewCluster, NewLog, cluster_name, identity};
+use crate::recovery::restore::restore_history::Restore;
+use crate::start_checks::{is_checkpoint, refuse};
 use crate::worker::block_on::{block_on, run_on_thread};
 use crate::worker::fallback_runtime::FallbackRuntime;
 
@@ -65,17 +65,6 @@ pub struct UnsafeRecovery<E, L> {
     /// The mark of the newest snapshot.
     snapshot: Option<SnapshotMark>,
     engine: PhantomData<fn() -> E>,
-}
-
-/// The name and the initial members of a new cluster.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NewCluster {
-    /// The cluster's name. It must differ from the old name, so that returning members of the old
-    /// cluster are rejected.
-    pub name: String,
-    /// The initial members, which all start from the same state. Usually there is one, and the
-    /// others are added later. With an engine that cannot change its membership, list all members.
-    pub members: Vec<NodeId>,
 }
 
 impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
@@ -358,15 +347,17 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         node: NodeId,
         loss_accepted_of: StoreId,
     ) -> Result<NewLog, StartError> {
-        self.check(new_cluster, loss_accepted_of)?;
-        let members = check_members(node, &new_cluster.members)?;
-        Ok(NewLog {
-            membership: members.with_member_info_of(&self.addresses()),
-            cluster: cluster_name(&new_cluster.name)?,
-            node,
-            engine: self.kind.name,
-            continuation: None,
-        })
+        self.check_acceptance(loss_accepted_of)?;
+        if self.last == Index::ZERO {
+            let problem = "it holds no entry; bootstrap a cluster without it";
+            return Err(refuse(self.node, problem.to_owned()));
+        }
+        let mut new =
+            NewLog::new(new_cluster, node, self.kind.name)?.succeeding(self.cluster.as_str())?;
+        // The new members keep the old addresses, but have new stores.
+        let addresses = without_stores(&self.membership);
+        new.membership = new.membership.with_member_info_of(&addresses);
+        Ok(new)
     }
 
     /// Checks the operator's confirmation, which must be the survivor's store ID.
@@ -381,29 +372,6 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         let problem =
             format!("what may be lost was not accepted for its disk, which is store {store}");
         Err(refuse(self.node, problem))
-    }
-
-    /// Checks the operator's confirmation and the new cluster's name, and that the survivor has
-    /// entries.
-    fn check(&self, new_cluster: &NewCluster, loss_accepted_of: StoreId) -> Result<(), StartError> {
-        self.check_acceptance(loss_accepted_of)?;
-        if new_cluster.name == self.cluster.as_str() {
-            let problem = "the new cluster needs another name than the old one: its members use the name to reject the old members, should they come back";
-            return Err(refuse(self.node, problem.to_owned()));
-        }
-        if self.last == Index::ZERO {
-            return Err(refuse(
-                self.node,
-                "it holds no entry; bootstrap a cluster without it".to_owned(),
-            ));
-        }
-        Ok(())
-    }
-
-    /// Returns the old members' addresses without their store IDs, because the new members have new
-    /// stores.
-    fn addresses(&self) -> Membership {
-        without_stores(&self.membership)
     }
 }
 
@@ -446,12 +414,6 @@ fn last_contiguous(
         mark.index
     };
     (last, summary.generation_at(last).unwrap_or(mark.generation))
-}
-
-pub(crate) fn cluster_name(cluster: &str) -> Result<ClusterName, StartError> {
-    ClusterName::new(cluster).ok_or_else(|| StartError::ClusterName {
-        name: cluster.to_owned(),
-    })
 }
 
 impl<E, L> UnsafeRecovery<E, L> {

@@ -11,11 +11,13 @@ use quorate::config::ClientListenerConfig;
 use quorate::engine::Engine;
 use quorate::health::ProblemKind;
 use quorate::machine::Index;
-use quorate::offline::{NewMember, Until, restore_until};
+use quorate::offline::{Loss, NewMember, Until, restore_until};
 use quorate::runtime::EngineChoice;
+use quorate::transport::{Clock, SystemClock};
 use quorate::{MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft};
 use quorate_tests::ClusterSetup;
 use quorate_tests::proxy::{Fault, Wire};
+use quorate_tests::skewed_clock::SkewedClock;
 use quorate_tests::small_disk::SmallDisk;
 use quorate_tests::sum::{Sum, read_sum};
 use quorate_tests::wait::eventually;
@@ -94,6 +96,19 @@ async fn gap_begins_new_range_only_if_no_member_has_the_entries<E: EngineChoice 
         archiver.reach(last.0).await;
         writes.push(last);
         assert_eq!(archiver.count(is_gap), usize::from(compacting == 3));
+        if compacting == 3 {
+            let has_gap = async || {
+                let problems = cluster.node(2).health().await.problems;
+                problems.iter().any(|it| it.kind == ProblemKind::ArchiveGap)
+            };
+            eventually("the problem", &has_gap).await;
+            assert_eq!(quorate(&addresses[1], "archive --forget").await.0, 0);
+            eventually("the archive", async || {
+                archive_health(cluster.node(2)).await[1] == 1
+            })
+            .await;
+            assert!(!has_gap().await, "the operator has seen the gap");
+        }
         archiver.stop().await;
     }
     let ranges = checked(&directory).ranges;
@@ -101,7 +116,7 @@ async fn gap_begins_new_range_only_if_no_member_has_the_entries<E: EngineChoice 
     assert_restores(&directory, &writes).await;
     let within_gap = Until::Time(ranges[1].first_time);
     let mut archive = Archive::open(&directory).unwrap();
-    let error = quorate::offline::Loss::of(&mut archive, within_gap).unwrap_err();
+    let error = Loss::of(&mut archive, within_gap).unwrap_err();
     assert!(error.to_string().contains("it has a gap there"), "{error}");
 }
 
@@ -303,6 +318,88 @@ async fn full_disk_keeps_its_reserve_and_archive_continues_later() {
     archiver.reach(last.0).await;
     archiver.stop().await;
     assert_restores(&directory, &[last]).await;
+}
+
+#[tokio::test]
+async fn stalled_archiver_misses_no_entry() {
+    let config = NodeConfig::default().keep_bytes(0);
+    let setup = ClusterSetup::<Raft>::new("sums", [1]).config(config);
+    let directory = setup.directory("archive");
+    let nodes = [setup.start_node(1, Sum::default())];
+    let (listeners, _) = listen(&nodes).await;
+    let wire = Wire::to(listeners[0].local_addr());
+    let archiver = Running::start(&directory, &[wire.address().to_string()]).await;
+    archiver.reach(Index(1)).await;
+    // The second report follows the base, and so names the archiver's position.
+    archiver.reach(write(&nodes[0]).await.0).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    eventually("a report", async || {
+        archive_health(&nodes[0]).await == [0, 1, 0]
+    })
+    .await;
+    wire.set(Fault::Silent);
+    let mut writes = Vec::new();
+    for _ in 0..5 {
+        writes.push(write(&nodes[0]).await);
+        nodes[0].take_snapshot().await.unwrap();
+    }
+    archiver.stop().await;
+
+    let archiver = Running::start(&directory, &[listeners[0].local_addr().to_string()]).await;
+    archiver.reach(writes[4].0).await;
+    assert_eq!(archiver.count(is_gap), 0);
+    assert_restores(&directory, &writes).await;
+}
+
+#[tokio::test]
+async fn idle_archive_is_complete_only_while_its_member_has_a_leader() {
+    let setup = ClusterSetup::<Raft>::new("sums", 1..=3);
+    let directory = setup.directory("archive");
+    let cluster = setup.start(Sum::default);
+    let (_listeners, addresses) = listen(&cluster.nodes()[..1]).await;
+    let archiver = Running::start(&directory, &addresses).await;
+    archiver.reach(Index(1)).await;
+    archiver.reach(write(cluster.node(1)).await.0).await;
+    let reaches = |time| Loss::of(&mut Archive::open(&directory).unwrap(), Until::Time(time));
+    let idle = SystemClock::new().wall();
+    eventually("the idle time", async || reaches(idle)).await;
+
+    cluster.network.isolate(1);
+    write(cluster.node(2)).await;
+    let missed = SystemClock::new().wall();
+    // In this time, the archiver tries a barrier and writes its head.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let error = reaches(missed).unwrap_err().to_string();
+    assert!(error.contains("may lack writes"), "{error}");
+
+    // The late delivery of the missed write is no fault of the clocks.
+    cluster.network.heal();
+    eventually("the missed write", async || reaches(missed)).await;
+}
+
+#[tokio::test]
+async fn time_is_refused_while_log_time_differs_from_the_clocks() {
+    let setup = ClusterSetup::<Raft>::new("sums", [1]);
+    let directory = setup.directory("archive");
+    let clock = SkewedClock::default();
+    clock.set_ahead_ms(-3_600_000);
+    let builder = setup.builder(1, Sum::default()).clock(clock.clone());
+    let nodes = [builder.start().unwrap()];
+    write(&nodes[0]).await;
+    // Log time follows a step of the clock at once until it has settled.
+    tokio::time::sleep(2 * NodeConfig::default().election_timeout_max).await;
+    write(&nodes[0]).await;
+    clock.set_ahead_ms(0);
+    let (_listeners, addresses) = listen(&nodes).await;
+    let archiver = Running::start(&directory, &addresses).await;
+    archiver.reach(Index(1)).await;
+    let before_mistake = Until::Time(clock.wall());
+    eventually("the refusal", async || {
+        archiver.reach(write(&nodes[0]).await.0).await;
+        let loss = Loss::of(&mut Archive::open(&directory).unwrap(), before_mistake);
+        loss.is_err_and(|error| error.to_string().contains("log time differed"))
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -140,7 +140,7 @@ fn checked(directory: &Path) -> ArchiveSurvey {
 }
 
 /// Returns the paths of all files below `directory`, sorted.
-fn files(directory: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for file in std::fs::read_dir(directory).unwrap() {
         match file.unwrap().path() {

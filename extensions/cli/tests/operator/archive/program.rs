@@ -6,6 +6,8 @@ use std::path::Path;
 
 use quorate::Raft;
 use quorate::archive::Archive;
+use quorate::client::{ClientAccess, Permission, Secret};
+use quorate::config::ClientListenerConfig;
 use quorate::machine::Index;
 use quorate::offline::History;
 use quorate_tests::ClusterSetup;
@@ -14,6 +16,7 @@ use quorate_tests::sum::{Sum, read_sum};
 use quorate_tests::wait::eventually;
 use serde_json::{Value, from_str};
 use tempfile::NamedTempFile;
+use tokio::net::TcpListener;
 
 use super::{Running, files, listen, write};
 use crate::json::{json_error, json_output};
@@ -115,6 +118,30 @@ async fn damaged_file_fails_check_and_restore_with_reachable_position() {
     }
     let (code, output) = quorate("", &format!("archive {path} --check")).await;
     assert!(code == 3 && output.contains("without a base"), "{output}");
+}
+
+#[tokio::test]
+async fn archiver_outlives_hangup_and_rotation_of_secret() {
+    let setup = ClusterSetup::<Raft>::new("sums", [1]);
+    let directory = setup.directory("archive");
+    let nodes = [setup.start_node(1, Sum::default())];
+    let (mut listeners, addresses) = listen(&nodes).await;
+    let (archiver, secret_file) = start(&directory, &addresses);
+    reach(&directory, Index(1)).await;
+    archiver.signal("-HUP");
+    let count = |event: &str| archiver.output().matches(event).count();
+    eventually("the reload", async || count("following") == 2).await;
+
+    let rotated = "the next secret of operators";
+    fs::write(&secret_file, rotated).unwrap();
+    listeners.remove(0).close().await;
+    let access =
+        ClientAccess::default().secret(Permission::Administer, Secret::new(rotated).unwrap());
+    let port = eventually("the port", async || TcpListener::bind(&addresses[0]).await).await;
+    let _listener = ClientListenerConfig::default()
+        .serve(port, nodes[0].clone(), access)
+        .unwrap();
+    reach(&directory, write(&nodes[0]).await.0).await;
 }
 
 #[tokio::test]

@@ -81,7 +81,7 @@ async fn restore_and_recover_create_directory_of_state_on_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn restore_warns_of_skipped_base_and_early_end() {
+async fn restore_warns_of_skipped_base_and_refuses_early_end() {
     let mut shell = Shell::new(&in_memory());
     let member = shell.serve(&in_memory(), "a", "data").await;
     let has_base = |name: &str| shell.run(&format!("archive {name} --list")).code == 0;
@@ -106,14 +106,19 @@ async fn restore_warns_of_skipped_base_and_early_end() {
     fs::copy(later, &damaged).unwrap();
     flip_byte(&damaged, fs::metadata(&damaged).unwrap().len() - 1);
 
-    let steps = shell.ok(&format!(
-        "restore archive --until 2200-01-01T00:00:00Z {NEW} --into new"
-    ));
+    let restore = |until: &str| format!("restore archive --until {until} {NEW} --into new");
+    let refused = shell.run(&restore("2200-01-01T00:00:00Z"));
+    assert!(
+        refused.code == 1 && refused.err.contains("may lack writes"),
+        "{}",
+        refused.err
+    );
+    let (_, position) = refused.err.split_once("use the position ").unwrap();
+    let steps = shell.ok(&restore(position.split(',').next().unwrap()));
     assert!(
         steps.contains("Warning: a damaged base is skipped"),
         "{steps}"
     );
-    assert!(steps.contains("Warning: the archive ends at"), "{steps}");
     let _member = shell.serve(&in_memory(), "b", "new").await;
     assert_eq!(shell.ok("query Total"), "3");
 }

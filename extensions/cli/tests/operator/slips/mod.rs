@@ -1,0 +1,165 @@
+//! Tests of an operator's slips during a restore. Each ends with the right state, or with a refusal
+//! whose remedy works.
+
+mod groups;
+mod interruptions;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use futures::future::join_all;
+use quorate::disk::OnDisk;
+use quorate::local::LocalNetwork;
+use quorate::{FileLog, Node, Raft, StartError};
+use quorate_tests::jobs::{Command, DiskJobs, Jobs};
+use quorate_tests::nodes::wait_for_warning;
+use quorate_tests::stop;
+use tempfile::TempDir;
+
+use crate::archive::{Running, listen};
+use crate::json::json_output;
+use crate::until::{Service, expect, numbers, start};
+
+/// The numbers that each source has.
+const NUMBERS: [u64; 4] = [1, 2, 3, 4];
+
+/// A stopped cluster `old`, with a backup and an archive.
+struct Sources {
+    root: TempDir,
+    /// The entry with the numbers 2 to 4, which is the last entry.
+    last: u64,
+    store: String,
+}
+
+impl Sources {
+    async fn new<S: Service + quorate::Queryable>() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let old = root.path().join("old");
+        let nodes = [start("old", &old, S::open(&old)).unwrap()];
+        nodes[0].propose(Command::Add(1)).await.unwrap();
+        let (listeners, addresses) = listen(&nodes).await;
+        let archiver = Running::start(&root.path().join("archive"), &addresses).await;
+        archiver.reach(quorate::machine::Index(1)).await;
+        let adding = [2, 3, 4].map(|number| nodes[0].propose_indexed(Command::Add(number)));
+        let (last, _) = join_all(adding).await.pop().unwrap().unwrap();
+        let mut backup = Vec::new();
+        nodes[0].backup(&mut backup).await.unwrap();
+        fs::write(root.path().join("backup"), backup).unwrap();
+        archiver.reach(last).await;
+        archiver.stop().await;
+        drop(listeners);
+        stop(nodes).await;
+        let shown = json_output("", &format!("recover {}", old.display())).await;
+        Self {
+            root,
+            last: last.0,
+            store: shown["store"].as_str().unwrap().to_owned(),
+        }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().canonicalize().unwrap().join(name)
+    }
+
+    /// Returns the arguments of `restore` from the source `name`, into the data directory `data`.
+    fn restore(&self, name: &str, data: &Path) -> String {
+        format!(
+            "restore {} --new-cluster new --into {}",
+            self.path(name).display(),
+            data.join("log").display()
+        )
+    }
+
+    /// Returns the arguments of `recover` into the data directory `data`.
+    fn recover(&self, data: &Path) -> String {
+        format!(
+            "recover {} --new-cluster new --into {} --accept-loss-of {}",
+            self.path("old").display(),
+            data.display(),
+            self.store
+        )
+    }
+}
+
+/// Starts the member `id` of the cluster `new`. Like a service, it opens its state before its log.
+fn start_member<S: Service>(
+    id: u64,
+    members: &[u64],
+    data: &Path,
+    network: &LocalNetwork,
+) -> Result<Node<S>, StartError> {
+    Node::builder("new", id, members.to_vec(), S::open(data))
+        .engine::<Raft>()
+        .storage(FileLog::open(data.join("log"))?)
+        .transport(network.transport(id))
+        .start()
+}
+
+#[tokio::test]
+async fn restore_on_each_machine_without_initial_members_is_refused() {
+    let sources = Sources::new::<Jobs>().await;
+    let network = LocalNetwork::new();
+    let data = |id: u64| sources.path(&format!("new-{id}"));
+    for source in ["backup", "archive"] {
+        let alone = sources.path(&format!("alone-{source}"));
+        expect(&(sources.restore(source, &alone) + " --id 2"), 0, "Done: ").await;
+        let refused = start_member::<Jobs>(2, &[1, 2, 3], &alone, &network).unwrap_err();
+        let remedy = "with the initial members 1,2,3";
+        assert!(refused.to_string().contains(remedy), "{refused}");
+        let node = start_member::<Jobs>(2, &[2], &alone, &LocalNetwork::new()).unwrap();
+        assert_eq!(numbers(&node).await, NUMBERS);
+    }
+
+    // The first restore prints the commands of the other machines.
+    let first = sources.restore("archive", &data(1)) + " --initial-members 1,2,3";
+    let output = expect(&first, 0, "Done: ").await;
+    for id in [2, 3] {
+        let prefix = format!("On the machine of node {id}: quorate ");
+        let command = output.lines().find_map(|line| line.strip_prefix(&prefix));
+        let command = command.unwrap().replace("new-1", &format!("new-{id}"));
+        expect(&command, 0, "Done: ").await;
+    }
+    let nodes = [1, 2, 3].map(|id| start_member::<Jobs>(id, &[1, 2, 3], &data(id), &network));
+    assert_eq!(numbers(nodes[2].as_ref().unwrap()).await, NUMBERS);
+}
+
+#[tokio::test]
+async fn members_on_disk_with_different_parts_of_entry_do_not_bootstrap() {
+    let sources = Sources::new::<OnDisk<DiskJobs>>().await;
+    let network = LocalNetwork::new();
+    let mut nodes = Vec::new();
+    for id in [1, 2] {
+        let data = sources.path(&format!("new-{id}"));
+        let flags = format!(
+            " --initial-members 1,2 --id {id} --until {}.{id}",
+            sources.last
+        );
+        expect(&(sources.restore("archive", &data) + &flags), 0, "Done: ").await;
+        nodes.push(start_member::<OnDisk<DiskJobs>>(id, &[1, 2], &data, &network).unwrap());
+    }
+    wait_for_warning(&nodes[0], "was given another state").await;
+    assert_eq!(nodes[0].known_leader(), None);
+}
+
+#[tokio::test]
+async fn archive_without_its_newest_file_restores_only_a_named_position() {
+    let sources = Sources::new::<Jobs>().await;
+    let archive = sources.path("archive");
+    let files = crate::archive::files(&archive);
+    let newest = files
+        .iter()
+        .rfind(|file| file.extension().is_some_and(|it| it == "entries"));
+    fs::remove_file(newest.unwrap()).unwrap();
+
+    let lacks = "lacks its newest files";
+    expect(&format!("archive {} --check", archive.display()), 3, lacks).await;
+    let data = sources.path("new");
+    let restore = sources.restore("archive", &data);
+    expect(&format!("{restore} --until 2200-01-01T00:00:00Z"), 1, lacks).await;
+    let refused = expect(&restore, 1, lacks).await;
+    let (_, position) = refused.split_once("use the position ").unwrap();
+    let position = position.split(',').next().unwrap();
+    expect(&format!("{restore} --until {position}"), 0, "Done: ").await;
+    let node = start_member::<Jobs>(1, &[1], &data, &LocalNetwork::new()).unwrap();
+    assert_eq!(numbers(&node).await, [1]);
+}
