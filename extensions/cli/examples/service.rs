@@ -4,8 +4,7 @@
 //!
 //! `service CLUSTER ID` starts an initial member, `service CLUSTER ID join` a node that waits to be
 //! added, and `service CLUSTER ID restore OLD` bootstraps the cluster from a backup of the cluster
-//! `OLD`. `service CLUSTER ID alone` starts the first node after a restore or a recovery into its
-//! directory.
+//! `OLD`.
 
 use std::env::{args, var};
 use std::error::Error;
@@ -49,7 +48,7 @@ impl Queryable for Counter {
 async fn main() -> Result<(), Box<dyn Error>> {
     let words: Vec<String> = args().skip(1).collect();
     let [cluster, id, mode @ ..] = &words[..] else {
-        return Err("usage: service CLUSTER ID [join | alone | restore OLD]".into());
+        return Err("usage: service CLUSTER ID [join | restore OLD]".into());
     };
     let id: u64 = id.parse()?;
     let first_port: u64 = var("PORT").map_or(Ok(7000), |port| port.parse())?;
@@ -72,12 +71,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .begin::<Raft, _, _>(old_cluster, [1, 2, 3], id, log, Counter::default)
             .await;
     }
-    let members = if mode == ["alone"] {
-        vec![id]
-    } else {
-        vec![1, 2, 3]
-    };
-    let builder = Node::builder(cluster, id, members, state)
+    let builder = Node::builder(cluster, id, [1, 2, 3], state)
         .engine::<Raft>()
         .storage(log()?)
         .transport(

@@ -183,7 +183,13 @@ fn recovery_needs_no_support_from_service() {
         "recover counters/1 --new-cluster counters-2 --into counters-2/1 --accept-loss-of {store}"
     );
     deployment.quorate(&[], &recover, next_step);
-    deployment.start("counters-2", 1, &["alone"]);
+    // The service lists three initial members, unless it joins.
+    let refused = output_of(&mut deployment.service("counters-2", 1)).unwrap_err();
+    assert!(
+        refused.contains("restored for the initial members 1,"),
+        "{refused}"
+    );
+    deployment.start("counters-2", 1, &["join"]);
     for id in [2, 3] {
         deployment.start("counters-2", id, &["join"]);
         deployment.quorate(

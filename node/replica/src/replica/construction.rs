@@ -446,7 +446,7 @@ fn check_restored_members<O: Clone>(
     let (restored, given) = (list(restored), list(given));
     let problem = format!(
         "it was restored for the initial members {restored}, but the node is given the members {given}; \
-         restore it again on each of them, from the same source, with the initial members {given}. \
+         restore the same source into an empty directory on each of them, with the initial members {given}. \
          Or give this node only the members {restored}, and add the others with empty directories"
     );
     Err(StartError::Log { node, problem })

@@ -508,3 +508,18 @@ fn stored_archive_of_format_1_opens_with_all_commands() {
     let commands: Vec<_> = entries.iter().flat_map(Entry::commands).flatten().collect();
     assert_eq!(commands, [[1].as_slice(); 2]);
 }
+
+/// `quorate archive` of the commit in the directory's name wrote it, while `quorate-kv` applied two
+/// commands and was then idle.
+#[test]
+fn stored_archive_with_head_and_group_proves_its_end() {
+    let directory =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("src/recovery/archive/data/d30cd92f");
+    let mut archive = Archive::open(directory).unwrap();
+    let survey = archive.check(|_| ()).unwrap();
+    assert_eq!((ranges(&survey), survey.faults), (vec![(3, 5)], vec![]));
+    let base = base_file::describe(&archive.layout, Index(3)).unwrap();
+    assert_eq!((base.group, base.is_local), (Some(GroupId::ZERO), false));
+    let mut reaches = |millis| Loss::of(&mut archive, Until::Time(LogTime(millis))).is_ok();
+    assert!(reaches(1_799_218_826_519) && !reaches(1_799_218_826_520));
+}
