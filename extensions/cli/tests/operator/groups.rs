@@ -164,7 +164,7 @@ async fn group_option_affects_and_names_only_that_group() {
     let (_, output) = run_until(
         &endpoints,
         &format!("--group 8 {backup}"),
-        "backup of cluster counters",
+        "backup of group 8 of cluster counters",
     )
     .await;
     assert!(output.starts_with("Group 8: "), "{output}");

@@ -152,7 +152,7 @@ fn truncate_after_confirmation_saves_data_before_damage() {
     ]))
     .unwrap();
     cluster.add_options(&["--cluster", "kv-2"]);
-    cluster.start_member(1);
+    cluster.start_as(1, cluster.command_as("node", 1, &[1]));
     let values = eventually_blocking("the new cluster", || {
         cluster.query::<[Option<String>; 2]>(1, &["MGET", "before", "k"])
     });
