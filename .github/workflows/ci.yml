@@ -27,7 +27,7 @@ jobs:
   # The whole full tier exceeds the time limit of a job, so each of its steps gets its own job.
   plan:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     outputs:
       tier: ${{ steps.plan.outputs.tier }}
       selections: ${{ steps.plan.outputs.selections }}
@@ -58,7 +58,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The steps that mount file systems or create network namespaces need root.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     timeout-minutes: ${{ needs.plan.outputs.tier == 'full' && 360 || 90 }}
     steps:
