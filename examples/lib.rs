@@ -12,7 +12,6 @@
 //! | `custom_storage` | a custom log storage, and its conformance suite |
 //! | `custom_transport` | a custom transport over Unix sockets, and its conformance suite |
 //! | `simulate` | a search for bugs in simulated clusters |
-//! | `kv` | runs `extensions/kv`, a key-value store for Redis clients |
 //!
 //! Because of additional dependencies, some examples are separate packages.
 //! `cargo run -p reminders` is a complete service on `quorate-service`, with a database, a timer
@@ -22,3 +21,7 @@
 //! keeps its partitions on disk. `cargo run -p own-port` carries members and clients over the port
 //! of its HTTP server. `cargo run -p replicated-sqlite` replicates SQLite. The examples of locks,
 //! elections and leases are in `extensions/coordination/examples`.
+
+// Only an example uses it, but a dev-dependency cannot be optional.
+#[cfg(feature = "service")]
+use quorate_service as _;

@@ -161,8 +161,7 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
         let writes = commands().await? - before;
         // If `perf` is unavailable, the cells show "-".
         let perf_output = perf_output
-            .map(|output| String::from_utf8_lossy(&output.stderr).into_owned())
-            .unwrap_or_default();
+            .map_or_default(|output| String::from_utf8_lossy(&output.stderr).into_owned());
         let cells = CALLS.map(|event| {
             let calls = event_count(&perf_output, event);
             calls.map_or("-".to_owned(), |calls| {

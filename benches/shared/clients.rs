@@ -164,7 +164,7 @@ impl Clients {
     pub(crate) async fn start(&mut self, rate: u32, warm_up: Duration) -> Result<(), Failure> {
         let writer = self.writer.clone();
         self.background.spawn(async move {
-            let load = OpenLoop::new(Duration::from_secs(24 * 3600));
+            let load = OpenLoop::new(Duration::from_hours(24));
             // If the loop ends early, the wait for a new write times out.
             if let Err(error) = load.run(rate, move || writer.clone().write()).await {
                 eprintln!("the open loop has failed: {error}");

@@ -321,7 +321,7 @@ mod tests {
         let mut foreign = attached(&network, 2, "y");
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
-        assert!(arrivals(&mut foreign).is_empty());
+        assert_eq!(arrivals(&mut foreign), [] as [Bytes; 0]);
         let mut cx = Context::from_waker(Waker::noop());
         let Poll::Ready(TransportEvent::Refused { peer, reason }) = a.poll_arrival(&mut cx) else {
             panic!("no refusal was reported")

@@ -103,7 +103,7 @@ struct SystemTimer {
 
 /// Maximum duration of a sleep. A timer without a deadline fires once a day, and the driver sets it
 /// again.
-const SLEEP_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const SLEEP_MAX: Duration = Duration::from_hours(24);
 
 impl Timer for SystemTimer {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {

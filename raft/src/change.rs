@@ -182,8 +182,7 @@ impl Raft {
             .log
             .memberships()
             .last()
-            .map(|entry| entry.proposal)
-            .unwrap_or_default();
+            .map_or_default(|entry| entry.proposal);
         self.append_membership(proposal, &target, effects);
         self.change.resume(proposal, target);
     }

@@ -143,8 +143,7 @@ pub fn check_directory<E: Engine>(
                 .lines()
                 .zip(played.lines())
                 .position(|(one, other)| one != other);
-            let at =
-                differs.map_or(golden.lines().count().min(played.lines().count()), |at| at) + 1;
+            let at = differs.unwrap_or(golden.lines().count().min(played.lines().count())) + 1;
             assert!(
                 golden == played,
                 "{name}:{at}: the output differs; if the new output is correct, run again with QUORATE_BLESS=1\n{played}"

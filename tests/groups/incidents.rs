@@ -439,8 +439,7 @@ fn replica_with_lost_log_is_refused_until_replaced<E: Engine>() {
     let is_refused = |cluster: &Cluster<E>| {
         let refusals = cluster
             .status(victim, 2)
-            .map(|status| status.refused_stores)
-            .unwrap_or_default();
+            .map_or_default(|status| status.refused_stores);
         refusals
             .iter()
             .any(|it| it.node == victim && it.known == known && it.found != known)

@@ -157,7 +157,7 @@ fn cut_is_one_way_and_reported_to_sender() {
     let mut sim = probes(Setup::new(2, 2));
     let sender = sim.app(1).unwrap();
     sim.cut(1, 2);
-    assert!(exchange(&mut sim, 1, 2).is_empty());
+    assert_eq!(exchange(&mut sim, 1, 2), [0_u8; 0]);
     sim.run_for(10 * SECOND);
     let connected = TransportEvent::Connected(NodeId(2));
     let unreachable = TransportEvent::Unreachable(NodeId(2));
@@ -183,7 +183,7 @@ fn paused_process_resumes_with_queued_frames_and_later_time() {
     });
     sim.run_for(SECOND / 2);
     sim.pause(2);
-    assert!(exchange(&mut sim, 1, 2).is_empty());
+    assert_eq!(exchange(&mut sim, 1, 2), [0_u8; 0]);
     let resumed = sim.now();
     sim.resume(2);
     sim.run_for(SECOND);

@@ -41,7 +41,7 @@ impl Clock for PausingClock {
     fn wall(&self) -> LogTime {
         let counted = self
             .readings_left
-            .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+            .try_update(Relaxed, Relaxed, |left| left.checked_sub(1));
         if counted.is_ok_and(|left| left % 2 == 0) {
             self.paused_ms.fetch_add(PAUSE.as_millis() as u64, Relaxed);
         }

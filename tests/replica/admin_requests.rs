@@ -28,7 +28,7 @@ fn ask_and_lose<E: Engine>(to: u64, kind: u8) -> Trio<E> {
     pair.members[FOLLOWER].administer(pair.now, add(4), 1);
     let lost = pair.hold_back(|pair| pair.run(8), NodeId(to), kind);
     assert_eq!(lost.len(), 1, "exactly one frame was dropped");
-    assert!(pair.administered.is_empty());
+    assert_eq!(pair.administered, []);
     pair
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn late_frames_of_lost_disk_do_not_block_its_successor<E: Engine>() {
     trio.decide(leader, 2);
     let mut late = trio.recorded.take().unwrap();
     late.retain(|(from, ..)| *from == wiped);
-    assert!(!late.is_empty());
+    assert_ne!(late, []);
 
     trio.connect(&[leader, wiped % 3 + 1]);
     trio.start_on_new_disk(wiped);

@@ -183,7 +183,7 @@ impl ProcessCluster {
     /// Returns the standard error of all processes of a member.
     pub fn log(&self, id: u64) -> String {
         let earlier = self.earlier_logs.get(&id).cloned().unwrap_or_default();
-        earlier + &self.running.get(&id).map(Process::log).unwrap_or_default()
+        earlier + &self.running.get(&id).map_or_default(Process::log)
     }
 
     /// Kills a member with SIGKILL.

@@ -71,7 +71,7 @@ impl Clock for VirtualClock {
 }
 
 /// A duration longer than any test.
-pub const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
+pub const NEVER: Duration = Duration::from_hours(24);
 
 impl Timer for VirtualTimer {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {

@@ -309,7 +309,10 @@ fn facade_exports_every_config() {
     let violations_with =
         |facade| facade_violations(&options, &Source::new("src/lib.rs", facade).tokens());
     assert_eq!(violations_with("pub use client::ClientConfigs;").len(), 1);
-    assert!(violations_with("pub use client::{Client, ClientConfig};").is_empty());
+    assert_eq!(
+        violations_with("pub use client::{Client, ClientConfig};"),
+        [""; 0]
+    );
 }
 
 #[test]

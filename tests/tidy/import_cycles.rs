@@ -308,8 +308,11 @@ fn import_cycle_is_reported() {
         cycles_with("fn f() { crate::a::one::g() }"),
         ["x/src/a and x/src/b import from each other"]
     );
-    assert!(cycles_with("use crate::c::Four; // crate::a").is_empty());
-    assert!(cycles_with("#[cfg(test)]\nmod tests { use crate::a::One; }").is_empty());
+    assert_eq!(cycles_with("use crate::c::Four; // crate::a"), [""; 0]);
+    assert_eq!(
+        cycles_with("#[cfg(test)]\nmod tests { use crate::a::One; }"),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -357,7 +360,7 @@ fn circle_of_five_files_is_reported() {
             files_max,
         }]
     };
-    assert!(violations_with("use crate::One;", &allow(5)).is_empty());
+    assert_eq!(violations_with("use crate::One;", &allow(5)), [""; 0]);
     assert_eq!(
         violations_with("use crate::One;", &allow(4)).len(),
         1,

@@ -128,6 +128,6 @@ fn put_into_compacted_prefix_is_ignored() {
     };
     let summary = summary_of(&[put(1, 1), put(1, 2), compact(2), put(1, 1), compact(1)]);
     assert_eq!((summary.compacted, summary.last()), (Index(2), Index(2)));
-    assert!(summary.runs().is_empty());
+    assert_eq!(summary.runs(), []);
     assert_eq!(summary.generation_at(Index(1)), None);
 }

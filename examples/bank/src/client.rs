@@ -70,7 +70,7 @@ pub(crate) enum Command {
 async fn connect(options: Options) -> Result<Table, Failure> {
     let secret = options.secret_file.map(Secret::from_file).transpose()?;
     let partitions = RemotePartitions::builder(CLUSTER, options.endpoints)
-        .credentials(secret.map(ClientCredentials::from).unwrap_or_default())
+        .credentials(secret.map_or_default(ClientCredentials::from))
         .config(RemoteConfig::default().request_timeout(options.timeout))
         .connect()
         .await?;

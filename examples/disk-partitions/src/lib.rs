@@ -86,8 +86,7 @@ fn get(
 ) -> Result<String, DiskError> {
     Ok(texts
         .get(key.as_ref())?
-        .map(|text| text.value().to_owned())
-        .unwrap_or_default())
+        .map_or_default(|text| text.value().to_owned()))
 }
 
 impl Command {

@@ -167,8 +167,7 @@ async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &
     let problems = admin
         .health()
         .await
-        .map(|health| health.problems)
-        .unwrap_or_default();
+        .map_or_default(|health| health.problems);
     let causes: Vec<String> = problems
         .iter()
         .filter(|problem| problem.node == Some(id))

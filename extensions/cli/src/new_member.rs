@@ -123,9 +123,7 @@ fn settings_to_give(
     state: Option<&Path>,
 ) -> (String, String) {
     let name = &member.cluster.name;
-    let state = state
-        .map(|state| format!(", the state directory {}", state.display()))
-        .unwrap_or_default();
+    let state = state.map_or_default(|state| format!(", the state directory {}", state.display()));
     let start = format!(
         "give the service the cluster name {name}, the node ID {}, the initial members {}, the engine {}{state} and the log directory \
          {}.",

@@ -292,6 +292,10 @@ mod tests {
     impl QueueReader for Member {
         type Error = Refusal;
 
+        #[expect(
+            clippy::unused_async_trait_impl,
+            reason = "it reads like the other implementations"
+        )]
         async fn read_local(&self, _: &Queue) -> Result<LocalState, Refusal> {
             let store = self.store.lock().unwrap();
             Ok(LocalState {
@@ -300,6 +304,10 @@ mod tests {
             })
         }
 
+        #[expect(
+            clippy::unused_async_trait_impl,
+            reason = "it reads like the other implementations"
+        )]
         async fn run_query(
             &self,
             contents: Contents,

@@ -147,6 +147,10 @@ impl QueueReader for QueueHead {
         Ok(LocalState { contents, watches })
     }
 
+    #[expect(
+        clippy::unused_async_trait_impl,
+        reason = "it reads like the other implementations"
+    )]
     async fn run_query(&self, contents: Contents, query: RangeQuery) -> Result<Selection, Error> {
         Ok(contents.select(&query, u64::MAX)?.unwrap_or_default())
     }

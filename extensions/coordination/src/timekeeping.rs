@@ -21,7 +21,7 @@ use crate::mutation::mutated;
 use crate::{Command, LeaseClock, Store};
 
 /// Minimum time for which history is retained.
-pub(crate) const HISTORY_RETENTION: Duration = Duration::from_secs(5 * 60);
+pub(crate) const HISTORY_RETENTION: Duration = Duration::from_mins(5);
 /// Read level for this member's applied state, without contacting other members.
 const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 

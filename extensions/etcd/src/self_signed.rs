@@ -11,7 +11,7 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 
 use crate::flags::SelfSigned;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// Writes the certificate and the key that `config` names, unless they exist and are valid now.
 ///

@@ -207,6 +207,10 @@ impl Procedure for EndExport {
 
     type Output = ();
 
+    #[expect(
+        clippy::unused_async_trait_impl,
+        reason = "it reads like the other implementations"
+    )]
     async fn serve(self, router: &Router) -> Result<(), Error> {
         router.context.exports.end(self.0);
         Ok(())

@@ -83,8 +83,7 @@ impl Launch {
         );
         let initial_hosts = layout
             .as_ref()
-            .map(|layout| layout.hosts.clone())
-            .unwrap_or_default();
+            .map_or_default(|layout| layout.hosts.clone());
         let mut map_manager = MapManager {
             host: host.clone(),
             start_map,

@@ -19,11 +19,7 @@ pub(crate) fn render<'a>(
     partition_gauges: impl Iterator<Item = &'a Gauge>,
     config: &StatusPageConfig,
 ) -> String {
-    let exported = config
-        .metrics
-        .as_ref()
-        .map(MetricsText::render)
-        .unwrap_or_default();
+    let exported = config.metrics.as_ref().map_or_default(MetricsText::render);
     let mut page = Page::new(
         &exported,
         &[("cluster", cluster), ("node", &status.node.to_string())],

@@ -78,6 +78,10 @@ impl<F: Fn() -> String + Send + Sync + 'static> Handler for Waiting<F> {
         &self.config
     }
 
+    #[expect(
+        clippy::unused_async_trait_impl,
+        reason = "it reads like the other implementations"
+    )]
     async fn handle(
         &self,
         request: &Request<Incoming>,
@@ -135,8 +139,7 @@ impl<F: Fn() -> String> Waiting<F> {
             .config
             .metrics
             .as_ref()
-            .map(MetricsText::render)
-            .unwrap_or_default();
+            .map_or_default(MetricsText::render);
         page.into_text() + &exported
     }
 }

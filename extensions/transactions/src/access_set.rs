@@ -36,8 +36,7 @@ impl AccessSet {
     pub(crate) fn first_key(&self) -> Bytes {
         self.accesses
             .first()
-            .map(|access| access.key.clone())
-            .unwrap_or_default()
+            .map_or_default(|access| access.key.clone())
     }
 
     pub(crate) fn has_writes(&self) -> bool {

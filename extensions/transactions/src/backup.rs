@@ -180,7 +180,7 @@ impl Table {
                 Err(error) if is_retryable(&error) && attempts < ATTEMPTS_MAX => continue,
                 Err(error) => return Err(Error::failed(error)),
             };
-            let last = rows.last().map(|(key, _)| key.clone()).unwrap_or_default();
+            let last = rows.last().map_or_default(|(key, _)| key.clone());
             writer.append(&Record::Rows(rows)).await?;
             if mutated("backup/page-at-current-time") {
                 let rest = KeyRange::starting_at([last.as_ref(), &[0]].concat());

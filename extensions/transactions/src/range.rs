@@ -54,11 +54,7 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
 
 /// Returns the highest key of at most [`KEY_BYTES_MAX`] bytes below the end of `range`.
 fn highest_key(range: &KeyRange) -> Bytes {
-    let mut key = range
-        .end
-        .as_ref()
-        .map(|end| end.0.to_vec())
-        .unwrap_or_default();
+    let mut key = range.end.as_ref().map_or_default(|end| end.0.to_vec());
     match key.pop() {
         Some(0) => return key.into(),
         Some(last) => key.push(last - 1),

@@ -193,9 +193,7 @@ fn describe(peer: &PeerConnection, is_verbose: bool) -> String {
     let refusal = refusal
         .as_ref()
         .filter(|refusal| is_verbose || refusal.kind != PeerRefusalKind::Unreachable);
-    let why = refusal
-        .map(|refusal| format!(" ({})", refusal.reason))
-        .unwrap_or_default();
+    let why = refusal.map_or_default(|refusal| format!(" ({})", refusal.reason));
     format!("node {peer} at {address}{why}")
 }
 

@@ -128,7 +128,7 @@ impl<T: Send + 'static> Budget<T> {
                 .checked_add(more)
                 .filter(|taken| *taken <= self.bytes_max)
         };
-        self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
+        self.taken.try_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
     /// Queues a request, which is sent to the node once capacity is free. Dropping the token before
@@ -282,7 +282,7 @@ mod tests {
             .map(|(bytes, request)| budget.wait(bytes, request).unwrap());
         budget.release(5);
         assert!(!budget.try_take(1));
-        assert!(received(&mut node).is_empty());
+        assert_eq!(received(&mut node), [""; 0]);
         budget.release(5);
         assert_eq!(received(&mut node), ["large", "small"]);
         assert!(!budget.try_take(1));
@@ -299,7 +299,7 @@ mod tests {
         assert!(budget.try_take(8));
         let gone = budget.wait(7, "gone").unwrap();
         let _next = budget.wait(2, "next").unwrap();
-        assert!(received(&mut node).is_empty());
+        assert_eq!(received(&mut node), [""; 0]);
         drop(gone);
         assert_eq!(received(&mut node), ["next"]);
         budget.release(10);

@@ -48,7 +48,7 @@ impl HostBudget {
                 .checked_add(bytes)
                 .filter(|sum| *sum <= self.bytes_max || taken == 0)
         };
-        self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
+        self.taken.try_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
     /// Acquires `bytes` if capacity is free and no group waits. Otherwise queues `group`, sets

@@ -146,8 +146,7 @@ impl<D, E> Host<D, E> {
     pub fn groups(&self) -> Vec<GroupId> {
         lock(&self.inner.state.storage)
             .as_ref()
-            .map(|storage| storage.groups())
-            .unwrap_or_default()
+            .map_or_default(|storage| storage.groups())
     }
 
     /// Returns whether the log of `group` has, or has had, an entry. The group must be among

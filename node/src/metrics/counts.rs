@@ -55,7 +55,7 @@ impl Counts {
 
     pub(crate) fn service_gauges(&self) -> ServiceGauges {
         let service = self.service.as_deref();
-        service.map(|service| service.gauges).unwrap_or_default()
+        service.map_or_default(|service| service.gauges)
     }
 
     pub(super) fn set_service_gauges(&mut self, gauges: ServiceGauges) {

@@ -280,7 +280,7 @@ impl Registers {
             .quorum_holds(|voter| responders.contains(&voter));
         is_known |= mutated("paxos/register-read-from-one");
         if is_known {
-            let state = seen.clone().map(|seen| seen.state).unwrap_or_default();
+            let state = seen.clone().map_or_default(|seen| seen.state);
             let answer = Answer {
                 changed: false,
                 version: state.version,
@@ -382,10 +382,7 @@ impl Registers {
         if !self.membership.quorum_holds(holds) {
             return;
         }
-        let state = highest
-            .clone()
-            .map(|highest| highest.state)
-            .unwrap_or_default();
+        let state = highest.clone().map_or_default(|highest| highest.state);
         let ballot = *ballot;
         let applied = state.apply(&request.change, request.change_id, request.again, node);
         let Ok((state, answer)) = applied else {

@@ -50,9 +50,7 @@ impl TransferProgress {
 
     /// Returns the first key to request.
     pub(super) fn next(progress: Option<&Self>) -> Bytes {
-        progress
-            .map(|progress| progress.next.clone())
-            .unwrap_or_default()
+        progress.map_or_default(|progress| progress.next.clone())
     }
 
     pub(super) fn stores(&self) -> impl Iterator<Item = (NodeId, StoreId)> + '_ {

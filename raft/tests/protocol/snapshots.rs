@@ -34,7 +34,7 @@ fn new_connection_starts_snapshot_only_after_response() {
     cluster.snapshot(1, 0);
     cluster.step(1, Event::Connected(NodeId(3)));
     cluster.run(Duration::from_millis(200));
-    assert!(cluster.member(1).snapshots_needed.is_empty());
+    assert_eq!(cluster.member(1).snapshots_needed, [0_u64; 0]);
 
     cluster.restart(3);
     cluster.step(1, Event::Connected(NodeId(3)));
@@ -101,7 +101,7 @@ fn fully_compacted_log_continues_after_restart() {
         cluster.complete_writes(id);
         cluster.restart(id);
         assert_eq!((cluster.last(id), cluster.commit(id)), (5, 5));
-        assert!(cluster.rounds(id).is_empty());
+        assert_eq!(cluster.rounds(id), [0_u64; 0]);
     }
     cluster.elect(2);
     cluster.write(2);

@@ -182,8 +182,7 @@ impl SimulatedDisk {
         state
             .directories
             .get(directory.as_ref())
-            .map(|names| names.current.keys().cloned().collect())
-            .unwrap_or_default()
+            .map_or_default(|names| names.current.keys().cloned().collect())
     }
 
     /// Returns the content of a file, or `None` if the file is missing.

@@ -64,7 +64,7 @@ fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Outcome {
             problem,
             ..
         }) => {
-            assert!(!problem.is_empty());
+            assert_ne!(problem, "");
             assert!(files(copy) == before, "a refused log is not changed");
             Outcome::Refused { file, offset }
         }

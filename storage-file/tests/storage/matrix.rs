@@ -162,7 +162,7 @@ impl IntactLog {
                     reported_file.display(),
                     file.display()
                 );
-                assert!(!problem.is_empty());
+                assert_ne!(problem, "");
                 tally.refused += 1;
             }
             Err(error) => panic!("{}: {error}", file.display()),

@@ -41,7 +41,7 @@ fn log_of_other_cluster_node_or_engine_is_rejected_with_remedy() {
             panic!("{error}")
         };
         assert_eq!(*field, expected);
-        assert!(!remedy.is_empty());
+        assert_ne!(*remedy, "");
     }
     assert_eq!(disk.counts(), before, "a refused log is not touched");
     open(&disk, inline_config()).unwrap();

@@ -136,9 +136,9 @@ fn read_respects_limits_and_returns_at_least_one_entry() {
     );
     assert_eq!(get(19, 24, usize::MAX), [19, 20, 21, 22, 23]);
     assert_eq!(get(24, 27, usize::MAX), [24, 25, 26]);
-    assert!(get(41, 50, usize::MAX).is_empty());
+    assert_eq!(get(41, 50, usize::MAX), [0_u64; 0]);
     assert_eq!(get(41, 51, usize::MAX), [50]);
-    assert!(get(7, 7, usize::MAX).is_empty());
+    assert_eq!(get(7, 7, usize::MAX), [0_u64; 0]);
     assert_eq!(get(0, 51, 0), [1]);
     for bytes_max in 1..3000 {
         let entries = read(&log, Index(15)..Index(51), bytes_max).unwrap();

@@ -52,7 +52,7 @@ fn damaged_log_is_replaced_only_with_quarantine() {
         refusal.contains(&store.to_string()) && refusal.contains("quorate log quarantine"),
         "{refusal}"
     );
-    assert!(aside_files(&disk).is_empty());
+    assert_eq!(aside_files(&disk), [] as [Vec<u8>; 0]);
     let (mut log, recovered) = open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap();
     assert!(recovered.store != store && recovered.is_substitute);
     assert_eq!(
@@ -178,7 +178,7 @@ fn unsafe_truncate_keeps_prefix_and_warns() {
         let last = recovered.outline.last().0;
         assert!((5..20).contains(&last), "{offset}: {last}");
         assert_eq!(read_all(&log).unwrap().len() as u64, last);
-        assert!(!aside_files(&disk).is_empty());
+        assert_ne!(aside_files(&disk), [] as [Vec<u8>; 0]);
         drop(log);
         assert_eq!(
             open(&disk, inline_config()).unwrap().1.outline.last().0,

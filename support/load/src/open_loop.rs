@@ -22,7 +22,7 @@ const TICK_MIN: Duration = Duration::from_micros(100);
 /// The maximum number of overdue requests that the generator starts before it lets them run.
 const BURST_REQUESTS_MAX: u64 = 256;
 /// The upper limit of each duration of an [`OpenLoop`].
-const DURATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const DURATION_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// The settings of an open-loop run.
 #[derive(Clone, Copy, Debug)]

@@ -91,9 +91,7 @@ impl Report {
                 .steps
                 .iter()
                 .find_map(|step| step.first_error.as_ref());
-            let error = error
-                .map(|error| format!("; first error: {error}"))
-                .unwrap_or_default();
+            let error = error.map_or_default(|error| format!("; first error: {error}"));
             let highest = Self::describe(series, series.highest_sustained(self.bound()));
             sustained.push(format!("* {name}: {highest}{error}"));
             let highest = Self::describe(series, series.highest_within(self.bound()));

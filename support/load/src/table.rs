@@ -161,7 +161,7 @@ impl fmt::Display for Table {
             let mut cells = row.labels.clone();
             for column in &self.columns {
                 let samples = row.cells.get(column);
-                cells.push(samples.map(ToString::to_string).unwrap_or_default());
+                cells.push(samples.map_or_default(ToString::to_string));
             }
             writeln!(f, "| {} |", cells.join(" | "))?;
         }

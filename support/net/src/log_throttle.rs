@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// Initial interval between log lines of the same subject; doubles with each line.
 const WAIT_MIN: Duration = Duration::from_secs(60);
 /// Maximum interval between log lines. An event that did not recur for this duration counts as new.
-const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
+const WAIT_MAX: Duration = Duration::from_hours(1);
 
 /// Rate limiter for log lines, by subject. The first event is logged at once; repetitions after 1,
 /// 2, 4, ... minutes, and finally hourly.

@@ -39,7 +39,7 @@ fn duration_in_usual_forms_parses_exactly() {
         );
     }
     assert_eq!(duration::milliseconds("30"), Ok(Duration::from_millis(30)));
-    assert_eq!(duration::hours("1.5"), Ok(Duration::from_secs(5400)));
+    assert_eq!(duration::hours("1.5"), Ok(Duration::from_mins(90)));
     for wrong in [
         "",
         "s",
@@ -159,7 +159,7 @@ fn list_of_pairs_keeps_spaces_in_keys() {
         list::split("first member=a:1, second member=b:1"),
         ["first member=a:1", "second member=b:1"]
     );
-    assert!(list::split(" ,\r\n").is_empty());
+    assert_eq!(list::split(" ,\r\n"), [""; 0]);
 }
 
 #[test]

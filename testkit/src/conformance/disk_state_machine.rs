@@ -70,8 +70,7 @@ fn directory_of<D: DiskStateMachine>(replica: &Applier<OnDisk<D>>) -> PathBuf {
     replica
         .erased()
         .database()
-        .map(|database| database.directory().to_owned())
-        .unwrap_or_default()
+        .map_or_default(|database| database.directory().to_owned())
 }
 
 /// Checks the guarantees. The arguments are as for

@@ -110,8 +110,7 @@ impl<E: Engine> Cluster<E> {
     pub fn replicas(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, ReplicaView> {
         self.views
             .get(&group.into())
-            .map(|view| view.replicas.clone())
-            .unwrap_or_default()
+            .map_or_default(|view| view.replicas.clone())
     }
 
     /// Returns the leader with the highest generation at the checkers' last poll.

@@ -109,7 +109,7 @@ fn network_full_broken_or_cut_link_drops_frames() {
         [Ok(()), Err(DropCause::QueueFull)]
     );
     fixture.network.break_connection(TO, FROM);
-    assert!(fixture.receive_all().is_empty());
+    assert_eq!(fixture.receive_all(), [0_u8; 0]);
     fixture.network.cut(FROM, TO, 5 * SECOND);
     assert_eq!(fixture.send(2), Err(DropCause::Cut));
     fixture.queue.pop_until(5 * SECOND);

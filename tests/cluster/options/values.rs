@@ -34,7 +34,7 @@ pub(crate) fn drawn(random: &mut Random, option: &str, range: &RangeInclusive<u1
         1 => maximum,
         // Each order of magnitude is equally likely.
         _ => {
-            let bits = u128::BITS - (maximum - minimum).leading_zeros();
+            let bits = (maximum - minimum).bit_width();
             let upto = 1_u128
                 .checked_shl(random.below(u64::from(bits) + 1) as u32)
                 .unwrap_or(u128::MAX);

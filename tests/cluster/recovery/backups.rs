@@ -64,7 +64,7 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
         let machine = restore_backup::<E, _>("ledger", from, &new, to, Ledger::default())
             .await
             .unwrap();
-        assert!(!machine.0.is_empty());
+        assert_ne!(machine.0, [0_u64; 0]);
     }
     let nodes: [_; 3] = setup.start(Ledger::default).into_nodes();
     let restored_state = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();

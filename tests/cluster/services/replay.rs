@@ -164,7 +164,7 @@ pub(crate) async fn replay_in_memory_yields_what_the_cluster_applied<E: Engine>(
     stop(nodes).await;
     let before = files(&directory);
     check(&replay(&directory), in_memory, &applied);
-    assert!(files(&directory) == before);
+    assert!(files(&directory) == before, "a file has changed");
     let too_late = replay(&directory).from(ChangePosition::after_entry(Index(9999)));
     let refused = too_late.open(<Jobs>::default()).unwrap_err();
     assert!(refused.to_string().contains("ends before"), "{refused}");
@@ -225,7 +225,10 @@ pub(crate) async fn replay_after_checkpoint_begins_at_copy_of_database<E: Engine
     let mut replay = (source.clone().open_on_disk(scratch("a"), site.opener(2))).unwrap();
     replay.skip_until(Until::End).unwrap();
     assert_eq!(replay.state().jobs().numbers, [1, 2]);
-    assert!(files(&site.state_directory(1)) == before);
+    assert!(
+        files(&site.state_directory(1)) == before,
+        "a file has changed"
+    );
     drop(replay);
 
     // A flush moves the database beyond the checkpoint.

@@ -92,8 +92,7 @@ impl SnapshotStorage for OpenSnapshots {
         };
         let bytes = part
             .filter(|(part, _)| is_same_transfer(part))
-            .map(|(_, bytes)| bytes)
-            .unwrap_or_default();
+            .map_or_default(|(_, bytes)| bytes);
         let disk = self.disk.clone();
         let mark = incoming.mark.clone();
         let incoming = Some(incoming.clone());

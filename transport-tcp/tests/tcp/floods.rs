@@ -146,7 +146,7 @@ async fn repeated_garbage_is_logged_once_and_does_no_harm() {
         }
         let mut rest = Vec::new();
         let _end_or_reset = unknown_peer.read_to_end(&mut rest).await;
-        assert!(rest.is_empty());
+        assert_eq!(rest, [0_u8; 0]);
     }
     println!(
         "300 times garbage, {} KiB each before the end",

@@ -61,7 +61,7 @@ async fn ended_peer_is_reported_down_once() {
 
 #[tokio::test]
 async fn starting_peer_is_dialled_without_backoff() {
-    let day = Duration::from_secs(24 * 3600);
+    let day = Duration::from_hours(24);
     let long_backoff = config().backoff_min(day).backoff_max(day);
     let (reserved_port, b_at) = dead_address();
     let mut a = Member::start(listen().await, &identity(1), &[(2, b_at)], long_backoff);

@@ -31,11 +31,12 @@ fn engine_of(service: Service<Sum>, files: &ProcessCluster, flags: &str) -> Engi
         "serve --id 1 --data {{data}} --peer 1={{host}}:{{peer}} --client-listen {{host}}:{{client}} {flags}"
     );
     let command = files.command_for(1, "sums", &words);
-    service.run_with(
+    let code = service.run_with(
         [command.get_program()]
             .into_iter()
             .chain(command.get_args()),
     );
+    assert_ne!(code, std::process::ExitCode::SUCCESS, "its task has failed");
     engine.try_recv().expect("the node has started")
 }
 

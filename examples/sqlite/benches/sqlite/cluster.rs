@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::Failure;
 
 /// Longest wait for a member.
-const TIMEOUT: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_mins(15);
 
 /// Members with the ports "peer" and "client".
 pub(crate) struct MeasuredCluster {

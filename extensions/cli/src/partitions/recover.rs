@@ -136,7 +136,7 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
         format!("{json}\n")
     } else {
         let locks = match &locks {
-            Ok(locks) => locks.as_ref().map(LockPlan::to_string).unwrap_or_default(),
+            Ok(locks) => locks.as_ref().map_or_default(LockPlan::to_string),
             Err(error) => format!(
                 "The locks cannot be listed, so transactions may lose some of their writes unnoticed: {error}"
             ),

@@ -179,8 +179,7 @@ impl Holders {
         let left = self
             .holders
             .get(&lease)
-            .map(|holder| holder.until.since(now))
-            .unwrap_or_default();
+            .map_or_default(|holder| holder.until.since(now));
         findings.require(LOST_FIRST, left.is_zero(), || {
             format!("lease {lease} is relied on for {left:?} more")
         });

@@ -178,9 +178,7 @@ impl<S: StateMachine> Task<S> {
                 is_voter: members.is_voter(node),
                 is_local: node == status.node,
                 address: members.address(node).unwrap_or_default().to_owned(),
-                dialled: connection
-                    .map(|it| it.address.to_string())
-                    .unwrap_or_default(),
+                dialled: connection.map_or_default(|it| it.address.to_string()),
                 has_store: members.store(node).is_some(),
                 is_connected: is_connected(status, node),
                 is_caught_up: matched > Index::ZERO

@@ -100,7 +100,7 @@ fn connected_member_without_gossip_is_reported() {
     };
     let expected = "TCP connects, but gossip (UDP) gets no response from node 2 at 10.0.0.2:7000, node 3 at 10.0.0.3:7000";
     assert_eq!(causes(&[]), [expected]);
-    assert!(causes(&[2, 3]).is_empty());
+    assert_eq!(causes(&[2, 3]), [""; 0]);
 }
 
 #[test]

@@ -182,8 +182,7 @@ impl Settings {
             let flags = flags.with_value("initial-advertise-peer-urls", String::new());
             let wal = flags
                 .given("wal-dir")
-                .map(|wal| format!("{wal}/{name}"))
-                .unwrap_or_default();
+                .map_or_default(|wal| format!("{wal}/{name}"));
             let mut settings = Self::from_flags(
                 &flags
                     .with_value("data-dir", format!("{data}/{name}"))

@@ -303,10 +303,10 @@ fn values_with_units_and_short_addresses_are_parsed() {
         settings.node_config.election_timeout_min,
         Duration::from_millis(1500)
     );
-    assert_eq!(settings.server.token_lifetime, Duration::from_secs(5400));
+    assert_eq!(settings.server.token_lifetime, Duration::from_mins(90));
     assert_eq!(
         settings.retention,
-        Some(Retention::Time(Duration::from_secs(86_400)))
+        Some(Retention::Time(Duration::from_hours(24)))
     );
     let addresses: Vec<_> = settings
         .ports

@@ -179,8 +179,7 @@ async fn check_no_error(member: &MemberHandle, kind: ProblemKind) -> Result<(), 
         .node()
         .health_report()
         .await
-        .map(|report| report.problems)
-        .unwrap_or_default();
+        .map_or_default(|report| report.problems);
     let error = problems
         .iter()
         .find(|problem| problem.kind == kind && problem.severity == Severity::Error);

@@ -101,8 +101,7 @@ impl Maintenance for MemberHandle {
             .node()
             .health_report()
             .await
-            .map(|report| report.problems)
-            .unwrap_or_default();
+            .map_or_default(|report| report.problems);
         let problems = problems.iter().filter(|it| it.severity == Severity::Error);
         errors.extend(problems.map(ToString::to_string));
         Ok(Response::new(StatusResponse {

@@ -151,7 +151,7 @@ fn users(account_list: &AccountList) -> Vec<Entry> {
         let ListedUser { password, roles } = listed;
         let user = User {
             name: name.clone(),
-            password: password.clone().map(|hash| hash.0).unwrap_or_default(),
+            password: password.clone().map_or_default(|hash| hash.0),
             roles: roles.iter().cloned().collect(),
             options: Some(UserAddOptions {
                 no_password: password.is_none(),

@@ -472,7 +472,7 @@ fn import_warns_of_alarms_unknown_buckets_and_changed_leases() {
 #[test]
 fn state_warns_of_dropped_alarm_invalid_hash_and_full_accounts() {
     let mut state = random_state(1, 0);
-    assert!(state.restore_warnings().is_empty());
+    assert_eq!(state.restore_warnings(), [""; 0]);
     state.alarms.insert(state::Alarm {
         member: 1,
         kind: state::Alarm::NO_SPACE,

@@ -234,7 +234,7 @@ impl NodeOptions {
 }
 
 fn deadline(text: &str) -> Result<Duration, String> {
-    let range = Duration::from_millis(1)..=Duration::from_secs(86_400);
+    let range = Duration::from_millis(1)..=Duration::from_hours(24);
     let deadline = duration::seconds(text)?;
     if !range.contains(&deadline) {
         return Err("write a time from 1ms to 1d".to_owned());

@@ -163,12 +163,10 @@ fn format_members(members: &Membership, leader: Option<NodeId>) -> String {
         let leads = if leader == Some(node) { ", leads" } else { "" };
         let at = members
             .address(node)
-            .map(|address| format!(", at {address}"))
-            .unwrap_or_default();
+            .map_or_default(|address| format!(", at {address}"));
         let disk = members
             .store(node)
-            .map(|store| format!(", disk {store}"))
-            .unwrap_or_default();
+            .map_or_default(|store| format!(", disk {store}"));
         format!("node {node}: {role}{leads}{at}{disk}\n")
     };
     members.members().map(line).collect()
@@ -202,8 +200,7 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
         let why = peer
             .refusal
             .as_ref()
-            .map(|refusal| format!(": {}", refusal.reason))
-            .unwrap_or_default();
+            .map_or_default(|refusal| format!(": {}", refusal.reason));
         let _ = writeln!(
             text,
             "node {} at {} is {}{why}",

@@ -54,9 +54,7 @@ impl Backlog {
     /// last charge may exceed the limit, so that a reply of any size is served.
     pub(crate) fn try_charge(self: &Arc<Self>, bytes: usize) -> Option<ReplyCharge> {
         let add = |charged| (charged < self.bytes_max).then_some(charged + bytes);
-        self.charged_bytes
-            .fetch_update(Relaxed, Relaxed, add)
-            .ok()?;
+        self.charged_bytes.try_update(Relaxed, Relaxed, add).ok()?;
         Some(ReplyCharge {
             backlog: self.clone(),
             bytes,

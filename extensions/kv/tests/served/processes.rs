@@ -213,8 +213,7 @@ impl KvCluster {
     pub(crate) fn connect(&self, id: u64) -> RedisResult<Connection> {
         let user = self
             .password()
-            .map(|password| format!(":{password}@"))
-            .unwrap_or_default();
+            .map_or_default(|password| format!(":{password}@"));
         connect(&format!("{user}{}", self.address(id, "redis")))
     }
 

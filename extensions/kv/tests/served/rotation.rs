@@ -59,9 +59,7 @@ impl Machines {
 
     fn write_secrets(&self, at: u64, current: &str, further: Option<&str>) {
         for (_, name) in CREDENTIALS {
-            let further = further
-                .map(|age| format!("accept: {}\n", secret(name, age)))
-                .unwrap_or_default();
+            let further = further.map_or_default(|age| format!("accept: {}\n", secret(name, age)));
             self.files(at)
                 .write(name, format!("{}\n{further}", secret(name, current)));
         }

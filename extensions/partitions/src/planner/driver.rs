@@ -200,9 +200,7 @@ async fn execute(router: &Router, map: &Map, report: &Report, action: Action) ->
                     "another split or move has begun in the group",
                 ));
             }
-            let initial_members = placement
-                .map(|placement| placement.hosts().to_vec())
-                .unwrap_or_default();
+            let initial_members = placement.map_or_default(|placement| placement.hosts().to_vec());
             context
                 .change(Change::Split {
                     at,

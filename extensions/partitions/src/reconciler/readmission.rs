@@ -30,6 +30,10 @@ impl Procedure for LostLogs {
     const ID: u16 = 1;
     type Output = ();
 
+    #[expect(
+        clippy::unused_async_trait_impl,
+        reason = "it reads like the other implementations"
+    )]
     async fn serve(self, router: &Router) -> Result<(), Error> {
         let context = &*router.context;
         if context.latest.get().has_host(self.host) {

@@ -167,8 +167,7 @@ impl Service {
             settings: self
                 .policy
                 .as_ref()
-                .map(|policy| policy.settings())
-                .unwrap_or_default(),
+                .map_or_default(|policy| policy.settings()),
             map: (map.epoch() > known_epoch).then(|| Map::clone(&map)),
         })
     }

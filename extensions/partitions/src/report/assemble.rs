@@ -130,9 +130,7 @@ impl Samples<'_> {
                 .map(|(sample, _)| sample.stuck_locks)
                 .max()
                 .unwrap_or_default(),
-            impediments: newest
-                .map(|(sample, _)| sample.impediments.clone())
-                .unwrap_or_default(),
+            impediments: newest.map_or_default(|(sample, _)| sample.impediments.clone()),
             group,
         }
     }

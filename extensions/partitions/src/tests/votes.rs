@@ -58,11 +58,7 @@ impl<S: GroupStorage> GroupStorage for VoteChecker<S> {
 
     /// Removes a log. Only a replica that the map has unassigned may lose its votes.
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        let map = self
-            .map
-            .get()
-            .map(|latest| latest.get())
-            .unwrap_or_default();
+        let map = self.map.get().map_or_default(|latest| latest.get());
         if !map
             .placement(group)
             .is_some_and(|placement| placement.is_settled_on(self.host))

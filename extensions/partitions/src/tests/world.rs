@@ -158,8 +158,7 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
     pub(crate) fn map(&self, host: u64) -> Arc<Map> {
         self.sim
             .app(host)
-            .map(|actor| actor.partitions.map())
-            .unwrap_or_default()
+            .map_or_default(|actor| actor.partitions.map())
     }
 
     /// Runs `work` on a host, and fails the test if the host is down.

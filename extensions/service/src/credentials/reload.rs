@@ -104,8 +104,7 @@ impl Reloader {
             .0
             .node
             .get()
-            .map(|id| format!("node {id}: "))
-            .unwrap_or_default();
+            .map_or_default(|id| format!("node {id}: "));
         let announce = self.0.announce;
         let credentials = lock(&self.0.credentials);
         if credentials.is_empty() {

@@ -84,7 +84,7 @@ impl DiscoveryOptions {
 
 /// Parses `--replace-after`.
 fn replace_after(text: &str) -> Result<Duration, &'static str> {
-    let range = Duration::from_secs(10)..=Duration::from_secs(31_536_000);
+    let range = Duration::from_secs(10)..=Duration::from_hours(365 * 24);
     duration::seconds(text)
         .ok()
         .filter(|time| range.contains(time))

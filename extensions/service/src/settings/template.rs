@@ -26,7 +26,7 @@ pub fn template(command: &Command) -> String {
             current_section = section;
         }
         let help = flag.get_long_help().or(flag.get_help());
-        file += &comment(&help.map(ToString::to_string).unwrap_or_default());
+        file += &comment(&help.map_or_default(ToString::to_string));
         let _ = writeln!(file, "#{key} = {}\n", example(flag));
     }
     file

@@ -187,7 +187,7 @@ fn member_that_refuses_a_duplicate_process_is_not_to_be_removed() {
             .collect::<Vec<_>>()
     };
     assert!(commands(PeerRefusalKind::Unreachable).contains(&"quorate remove 3".to_owned()));
-    assert!(commands(PeerRefusalKind::SameNode).is_empty());
+    assert_eq!(commands(PeerRefusalKind::SameNode), [""; 0]);
 }
 
 #[test]

@@ -47,9 +47,7 @@ impl Versions {
     /// Returns the newest version of `key` at or before `timestamp`.
     pub(super) fn at(&self, key: &Bytes, timestamp: HybridTime) -> Version {
         let found = self.values.at(key, timestamp);
-        found
-            .map(|(time, write)| Version::written(write.clone(), time))
-            .unwrap_or_default()
+        found.map_or_default(|(time, write)| Version::written(write.clone(), time))
     }
 
     /// Adds a version, which must be the key's newest.

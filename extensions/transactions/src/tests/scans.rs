@@ -73,7 +73,7 @@ fn scan_during_splits_and_writes_returns_its_snapshot_in_bounded_pages() {
                 .await
                 .unwrap();
         }
-        assert!(found == expected);
+        assert!(found == expected, "the scan has other rows");
     });
 }
 

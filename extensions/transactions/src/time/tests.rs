@@ -13,7 +13,7 @@ use super::{BoundedClock, ClockAhead, HybridClock, HybridTime, IntervalClock};
 
 /// An arbitrary start time, in milliseconds since the Unix epoch.
 const NOON: u64 = 1_800_000_000_000;
-const YEAR: Duration = Duration::from_secs(365 * 86_400);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 const AHEAD_MAX: Duration = Duration::from_secs(10);
 
 const fn ms(millis: u64) -> Duration {

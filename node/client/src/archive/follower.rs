@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The least time between two files that are not full.
 const FILE_INTERVAL: Duration = Duration::from_millis(500);
 /// The greatest age of the newest base, if entries follow it. Only whole bases can be pruned.
-const BASE_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
+const BASE_INTERVAL_MAX: Duration = Duration::from_hours(24);
 /// The greatest interval of the pruning, which also follows each base.
 const PRUNE_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Backoff after a failed base. Each attempt costs a member a snapshot.

@@ -13,7 +13,7 @@ use crate::client::config::ClientConfig;
 /// Upper bound of the backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Upper bound of the request timeout: 100 years. A larger timeout would overflow the clock.
-const DEADLINE_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+const DEADLINE_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 /// The reason of the error for a command whose outcome is still unknown at its deadline.
 pub(crate) const NO_RESPONSE: &str = "no member responded before the client's deadline";
 

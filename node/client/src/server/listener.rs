@@ -459,7 +459,7 @@ struct ClientPermit(Arc<AtomicUsize>);
 impl ClientPermit {
     fn take(clients: &Arc<AtomicUsize>, clients_max: usize) -> Option<Self> {
         let one_more = |clients: usize| (clients < clients_max).then_some(clients + 1);
-        clients.fetch_update(Relaxed, Relaxed, one_more).ok()?;
+        clients.try_update(Relaxed, Relaxed, one_more).ok()?;
         Some(Self(clients.clone()))
     }
 }

@@ -24,7 +24,7 @@ use crate::format::request_header::{KeyHash, KeyHeader};
 use crate::reply::KeyedReply;
 
 /// The log time for which a key is remembered after its command was applied.
-pub const KEY_RETENTION: Duration = Duration::from_secs(60 * 60);
+pub const KEY_RETENTION: Duration = Duration::from_hours(1);
 /// Maximum number of keys. With [`KEY_RETENTION`], it sustains 333 new keys per second.
 pub const KEYS_MAX: usize = 1_200_000;
 

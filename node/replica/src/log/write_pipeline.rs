@@ -114,7 +114,7 @@ impl<M> WritePipeline<M> {
         &mut self,
         unsubmitted: Option<(WriteSeq, Batch)>,
     ) -> (WriteSeq, Batch) {
-        let mut batch = unsubmitted.map(|(_, batch)| batch).unwrap_or_default();
+        let mut batch = unsubmitted.map_or_default(|(_, batch)| batch);
         batch.merge(std::mem::take(&mut self.queued));
         (self.queued_seq, batch)
     }

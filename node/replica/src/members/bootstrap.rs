@@ -187,8 +187,7 @@ impl<O: Clone> Bootstrap<O> {
         self.summary
             .snapshot
             .as_ref()
-            .map(|mark| mark.membership.clone())
-            .unwrap_or_default()
+            .map_or_default(|mark| mark.membership.clone())
     }
 
     /// Returns the other initial members that have not responded.

@@ -32,9 +32,7 @@ impl StateBeforeLog {
             .snapshot
             .as_ref()
             .filter(|mark| mark.index == Index::ZERO || is_unchanged);
-        let initial_members = first_mark
-            .map(|mark| mark.membership.clone())
-            .unwrap_or_default();
+        let initial_members = first_mark.map_or_default(|mark| mark.membership.clone());
         Self {
             local_digest: None,
             initial_members,

@@ -319,7 +319,7 @@ mod tests {
         transfers.await_origin(WriteSeq(2));
         transfers.receive(from, store, chunk.clone(), Index::ZERO, &mut cx);
         transfers.mark_durable(WriteSeq(1), Index::ZERO, &mut cx);
-        assert!(cx.actions.is_empty());
+        assert_eq!(cx.actions, []);
         transfers.mark_durable(WriteSeq(2), Index::ZERO, &mut cx);
         assert_eq!(
             cx.actions,

@@ -91,5 +91,5 @@ fn archive_with_path_outside_directory_fails() {
         .unwrap_err();
         assert!(error.to_string().contains("malformed"), "{path}: {error}");
     }
-    assert!(names_in(root.path()).unwrap().is_empty());
+    assert_eq!(names_in(root.path()).unwrap(), [""; 0]);
 }

@@ -109,10 +109,7 @@ impl HostedGroup {
         let transport = &self.registration.transport;
         let leader = leader_position.generation.node;
         let mut peers = lock(&transport.shared.peers);
-        let state = peers
-            .link(leader)
-            .map(|link| link.state)
-            .unwrap_or_default();
+        let state = peers.link(leader).map_or_default(|link| link.state);
         let mut is_matching = leader_position.is_followed(engine_status)
             && engine_status.commit == leader_position.commit;
         is_matching |= mutated("host/quiesces-at-any-index");

@@ -171,9 +171,9 @@ impl Model {
             next.push(after(&|model| model.send_heartbeat(at)));
             next.extend((self.restarts < 1).then(|| after(&|model| model.restart(at))));
         }
-        for at in 0..self.signals.len() {
+        for (at, signal) in self.signals.iter().enumerate() {
             next.push(after(&|model| drop(model.signals.remove(at))));
-            next.push(after(&|model| model.deliver(self.signals[at].clone())));
+            next.push(after(&|model| model.deliver(signal.clone())));
             next.push(after(&|model| {
                 let signal = model.signals.remove(at);
                 model.deliver(signal);

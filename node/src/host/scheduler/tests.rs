@@ -96,7 +96,7 @@ impl World {
     fn step(&self) {
         if self
             .steps
-            .fetch_update(SeqCst, SeqCst, |steps| steps.checked_sub(1))
+            .try_update(SeqCst, SeqCst, |steps| steps.checked_sub(1))
             .is_err()
         {
             return;

@@ -201,7 +201,7 @@ impl Archive {
         bases.retain(|base| self.damaged.iter().all(|(damaged, _)| damaged != base));
         let is_readable = |span: &Span| lost.is_none_or(|lost| !span.contains(lost));
         let survey = Surveyor::new(&self.layout, &bases).list(is_readable);
-        let ranges = survey.map(|survey| survey.ranges).unwrap_or_default();
+        let ranges = survey.map_or_default(|survey| survey.ranges);
         let causes: Vec<&str> = self.skipped_bases().chain([cause.as_str()]).collect();
         HistoryError::Unreachable {
             cause: causes.join("; "),

@@ -144,9 +144,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             .rev()
             .find(|entry| entry.index <= last);
         let first_mark = snapshot.as_ref().or(summary.snapshot.as_ref());
-        let first_membership = first_mark
-            .map(|mark| mark.membership.clone())
-            .unwrap_or_default();
+        let first_membership = first_mark.map_or_default(|mark| mark.membership.clone());
         let membership = match newest_change {
             Some(entry) if entry.index > covered => {
                 Membership::decode(&entry.body).map_err(|error| refuse(node, error.to_string()))?

@@ -114,7 +114,7 @@ fn compacted_slots_are_reported_as_chosen_not_empty() {
         "node 3 proposes nothing in the chosen slots; its first no-op follows them"
     );
     assert_eq!(cluster.commit(3), 1);
-    assert!(cluster.member(3).snapshots_needed.is_empty());
+    assert_eq!(cluster.member(3).snapshots_needed, [0_u64; 0]);
     assert!(cluster.member(2).snapshots_needed.contains(&3));
     cluster.carry_snapshot(2, 3);
     cluster.settle_without(&[1]);

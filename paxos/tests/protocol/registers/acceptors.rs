@@ -18,7 +18,7 @@ fn promise_is_written_once_and_survives_a_crash() {
     cluster.inject(3, "a", ballot(1, 3), Body::Prepare);
     assert_eq!(cluster.flush()[0].body, Body::Nack(ballot(2, 2)));
     cluster.inject(2, "a", ballot(2, 2), Body::Prepare);
-    assert!(cluster.members[0].pending.is_empty());
+    assert_eq!(cluster.members[0].pending, []);
     assert_eq!(cluster.flush(), promise);
 }
 

@@ -81,7 +81,7 @@ fn second_concurrent_proposal_is_rejected() {
     assert_eq!(cluster.member(1).proposals, outcomes);
     cluster.settle();
     assert!(cluster.engine(1).takes_proposals());
-    assert!(slots_of(&cluster, second).is_empty());
+    assert_eq!(slots_of(&cluster, second), [0_u64; 0]);
 }
 
 /// frankenpaxos' CASPaxos leader takes the value of the *lowest* round, under a comment that says
@@ -165,7 +165,7 @@ fn preempted_proposer_learns_slot_before_using_next_slot() {
     cluster.drop_all();
     cluster.run_without(timing().election_timeout_max, &[1]);
     assert!(cluster.committed.keys().eq([&Index(1)]));
-    assert!(slots_of(&cluster, own_proposal).is_empty());
+    assert_eq!(slots_of(&cluster, own_proposal), [0_u64; 0]);
     cluster.run(timing().heartbeat * 10);
     assert_eq!(
         (

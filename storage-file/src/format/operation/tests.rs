@@ -66,7 +66,7 @@ fn operations(entries: &[Entry]) -> usize {
         found.extend(read);
         at += taken;
     }
-    assert!(found == entries);
+    assert!(found == entries, "the decoded entries differ");
     count
 }
 

@@ -62,7 +62,7 @@ fn file_log_rejects_shared_directory_without_changes() {
             let words = "belongs to a host with several groups, not a single node; only the program that runs";
             assert!(refusal.to_string().contains(words), "{refusal}");
         }
-        assert!(contents(&disk) == before);
+        assert!(contents(&disk) == before, "a file has changed");
     };
     Host::on(&disk).write(7, vote(1));
     is_refused();

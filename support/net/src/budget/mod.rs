@@ -117,7 +117,7 @@ impl ResponseBudget {
         .clone();
         let add_bytes = |waiting| (waiting <= self.bytes_max / 2).then_some(waiting + bytes);
         waiting_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_bytes)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add_bytes)
             .ok()?;
         Some(ResponsePermit {
             bytes,

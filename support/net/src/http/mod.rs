@@ -22,7 +22,7 @@ use crate::port::{AcceptLoop, Admission};
 use write_timeout::WriteTimeout;
 
 /// The longest idle timeout. hyper panics if a deadline overflows.
-const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+const IDLE_TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// The limits of an HTTP/1 connection.
 #[derive(Clone, Copy, Debug)]

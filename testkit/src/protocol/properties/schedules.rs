@@ -106,7 +106,7 @@ impl<E: Engine> Schedule<E> {
         let leases = E::CAPABILITIES.leader && seed % 4 == 1;
         let plan = Plan {
             seed,
-            voters: Some(voters).filter(|_| joining == 0),
+            voters: (joining == 0).then_some(voters),
             leases,
             odds,
         };

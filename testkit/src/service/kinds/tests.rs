@@ -117,9 +117,9 @@ fn variants_are_listed_only_if_they_are_exact() {
     assert_eq!(variants::<Wrapper>(), plain);
     assert_eq!(variants::<Internal>(), ["Struct", "Map"]);
     assert_eq!(variants::<Adjacent>(), ["Unit", "Newtype"]);
-    assert!(variants::<Aliased>().is_empty());
-    assert!(variants::<Record<String>>().is_empty());
-    assert!(variants::<u64>().is_empty());
+    assert_eq!(variants::<Aliased>(), [""; 0]);
+    assert_eq!(variants::<Record<String>>(), [""; 0]);
+    assert_eq!(variants::<u64>(), [""; 0]);
 }
 
 #[test]

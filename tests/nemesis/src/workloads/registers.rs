@@ -137,7 +137,7 @@ fn edn(operations: &[Operation]) -> String {
         let (function, argument, result) = match (steps[0].action, outcome) {
             (Action::Write(value), _) => ("put", format!("\"{value}\""), format!("\"{value}\"")),
             (_, Ok(read)) => {
-                let value = read[0].first().map(u64::to_string).unwrap_or_default();
+                let value = read[0].first().map_or_default(u64::to_string);
                 ("get", "nil".to_owned(), format!("\"{value}\""))
             }
             (_, Err(_)) => continue,

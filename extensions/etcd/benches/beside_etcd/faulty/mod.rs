@@ -117,9 +117,7 @@ pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
 /// Returns the name of `value` on the command line, with spaces between its words.
 fn label(value: &impl ValueEnum) -> String {
     let value = value.to_possible_value();
-    value
-        .map(|it| it.get_name().replace('-', " "))
-        .unwrap_or_default()
+    value.map_or_default(|it| it.get_name().replace('-', " "))
 }
 
 /// Measures a new cluster of each program. No measurement begins while a cluster is starting.

@@ -142,8 +142,7 @@ impl Watchers {
     pub(super) fn ids_of(&self, feed: FeedId) -> Vec<i64> {
         self.groups
             .get(&feed)
-            .map(|group| group.ids.iter().copied().collect())
-            .unwrap_or_default()
+            .map_or_default(|group| group.ids.iter().copied().collect())
     }
 
     /// Returns the revision up to which all watchers have received all events. `None` without

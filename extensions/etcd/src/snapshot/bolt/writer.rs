@@ -95,11 +95,7 @@ impl Writer {
             .is_some_and(|unsent| unsent.len() < bytes_min)
             && self.step()
         {}
-        self.pages
-            .unsent
-            .as_mut()
-            .map(mem::take)
-            .unwrap_or_default()
+        self.pages.unsent.as_mut().map_or_default(mem::take)
     }
 
     /// Adds an entry or finishes a tree. Returns false if nothing was left to do.
@@ -194,10 +190,7 @@ impl Tree {
     /// Writes `elements` as a page at `height`, and adds that page to its parent.
     fn write_child(&mut self, height: usize, elements: &[Element], pages: &mut Pages) {
         let child = pages.write(height, self.flags, elements);
-        let key = elements
-            .first()
-            .map(|first| first.key.clone())
-            .unwrap_or_default();
+        let key = elements.first().map_or_default(|first| first.key.clone());
         self.add(
             height + 1,
             Element {

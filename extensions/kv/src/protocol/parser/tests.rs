@@ -80,7 +80,7 @@ fn parse_malformed_input_names_the_error() {
             Some(format!("ERR Protocol error: {expected}")),
             "{bytes:.40}"
         );
-        assert!(commands.is_empty());
+        assert_eq!(commands, [] as [Vec<Bytes>; 0]);
     }
 }
 
@@ -125,7 +125,7 @@ fn parse_unauthenticated_applies_stricter_limits() {
                 .is_err_and(|error| error.ends_with("unauthenticated bulk length"))
         );
     }
-    let strings = |count: usize| format!("*10\r\n{}", &string(16_000)[4..].repeat(count));
+    let strings = |count: usize| format!("*10\r\n{}", string(16_000)[4..].repeat(count));
     assert_eq!(unauthenticated(strings(4).as_bytes()), Ok(false));
     let too_much = unauthenticated(strings(5).as_bytes());
     assert!(too_much.is_err_and(|error| error.ends_with("unauthenticated command length")));

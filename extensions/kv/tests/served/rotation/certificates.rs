@@ -34,7 +34,7 @@ type Adjust = fn(&mut CertificateParams);
 
 fn expires_tomorrow(params: &mut CertificateParams) {
     let now = date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed().unwrap();
-    params.not_after = now + Duration::from_secs(86_400);
+    params.not_after = now + Duration::from_hours(24);
 }
 
 fn has_expired(params: &mut CertificateParams) {

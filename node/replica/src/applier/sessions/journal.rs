@@ -30,10 +30,7 @@ impl Sessions {
 
     /// Returns the changes since the last call.
     pub(crate) fn take_journal(&mut self) -> Vec<u8> {
-        self.journal
-            .as_mut()
-            .map(std::mem::take)
-            .unwrap_or_default()
+        self.journal.as_mut().map_or_default(std::mem::take)
     }
 
     /// Appends a call to the journal, if there is a journal.

@@ -332,7 +332,10 @@ fn stored_keys_of_every_format_are_remembered() {
                 Replayed(Some(response(4, 4100))),
                 Replayed(None),
             ];
-            assert!(apply(&mut applier, 2 * RETENTION_MS + 1, &STORED) == expected);
+            assert!(
+                apply(&mut applier, 2 * RETENTION_MS + 1, &STORED) == expected,
+                "the responses differ"
+            );
             apply(&mut applier, 2 * RETENTION_MS + 2, &[]);
             assert_eq!(applier.erased().key_count(), 1);
         }

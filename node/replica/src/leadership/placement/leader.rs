@@ -55,9 +55,7 @@ impl PlacementState {
         let measurements = self.measurements.as_ref();
         let voters = engine.membership().voters();
         let quorum = engine.commit_quorum();
-        let writers = measurements
-            .map(|measurements| measurements.writers(me))
-            .unwrap_or_default();
+        let writers = measurements.map_or_default(|measurements| measurements.writers(me));
         for &node in voters {
             let reporter = self.reporters.get(&node);
             let Some(reporter) = reporter.filter(|reporter| cx.now < reporter.expires_at) else {

@@ -306,8 +306,7 @@ impl Placement {
             let round_trips = placement
                 .measurements
                 .as_ref()
-                .map(Measurements::median_round_trips)
-                .unwrap_or_default();
+                .map_or_default(Measurements::median_round_trips);
             let report = PlacementReport {
                 rank: own_rank(engine, cx),
                 can_lead: !placement.is_stopping

@@ -311,7 +311,8 @@ impl<E: Engine> Schedule<E> {
     }
 
     fn transfer(&mut self) {
-        let to = Some(self.any_member()).filter(|_| !self.random.one_in(3));
+        let member = self.any_member();
+        let to = (!self.random.one_in(3)).then_some(member);
         if let Some(id) = self.draw_receiver() {
             let transfer = self.cluster.transfer(id, to);
             self.admin_requests.insert(transfer, false);

@@ -43,7 +43,7 @@ macro_rules! atomic {
                 self.swap(value, order);
             }
 
-            pub fn fetch_update(
+            pub fn try_update(
                 &self,
                 set_order: Ordering,
                 fetch_order: Ordering,
