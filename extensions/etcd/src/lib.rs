@@ -60,7 +60,7 @@ pub use metrics::Meters;
 pub use server::{
     PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig,
 };
-pub use snapshot::{snapshot_to_backup, snapshot_to_backup_unverified};
+pub use snapshot::{snapshot_lacks_majority, snapshot_to_backup, snapshot_to_backup_unverified};
 pub use state::{
     Alarm, Announcement, Answer, Command, Feeds, Refusal, State, StateSnapshot, TokenExtension,
 };

@@ -13,7 +13,9 @@ use quorate::internal::{Destination, RestoreSource, ServiceSignature, byte_size}
 use quorate::offline::{NewMember, Until, check_empty, replay};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_consensus_api::ClusterName;
-use quorate_etcd::{State, snapshot_to_backup, snapshot_to_backup_unverified};
+use quorate_etcd::{
+    State, snapshot_lacks_majority, snapshot_to_backup, snapshot_to_backup_unverified,
+};
 use quorate_program::{Explanation, LogFormat, Logging};
 
 use crate::flags::{EngineChoice, RestoreFlags, Settings};
@@ -92,7 +94,10 @@ impl Restore<'_> {
         match self.flags.until {
             None if !self.file.is_dir() => match self.convert() {
                 Err(_) if self.is_plain_backup().await => self.convert_past_state(Until::End)?,
-                converted => converted?,
+                converted => {
+                    converted?;
+                    self.check_majority()?;
+                }
             },
             until => self.convert_past_state(until.unwrap_or_default())?,
         }
@@ -118,6 +123,18 @@ impl Restore<'_> {
             Ok(file) => BackupInfo::read(file).await.is_ok(),
             Err(_) => false,
         }
+    }
+
+    /// Refuses a snapshot that may lack acknowledged writes, unless the operator accepts that.
+    fn check_majority(&self) -> Result<(), Explanation> {
+        let lacks_majority = File::open(self.file).and_then(snapshot_lacks_majority);
+        let lacks_majority = lacks_majority.map_err(|error| self.snapshot_error(&error))?;
+        if !lacks_majority || self.flags.accepts_missing_writes {
+            return Ok(());
+        }
+        let cause = "it was saved without a majority, so it may lack acknowledged writes";
+        Err(Explanation::new(self.snapshot_error(&cause))
+            .with_remedy("use another snapshot, or add --accept-missing-writes"))
     }
 
     /// Converts the snapshot into the backup.

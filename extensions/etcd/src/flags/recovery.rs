@@ -44,6 +44,8 @@ impl RecoveryFlags {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct RestoreFlags {
     pub skips_hash_check: bool,
+    /// Whether a snapshot that was saved without a majority is restored.
+    pub accepts_missing_writes: bool,
     /// The number that is added to the revision. If it is not 0, all earlier revisions are
     /// compacted.
     pub revision_bump: u64,
@@ -91,6 +93,7 @@ impl RestoreFlags {
             match name {
                 "help" | "h" => return Ok((flags, vec![word.clone()])),
                 "skip-hash-check" => flags.skips_hash_check = switch(name, given)?,
+                "accept-missing-writes" => flags.accepts_missing_writes = switch(name, given)?,
                 "mark-compacted" => marks_compacted = switch(name, given)?,
                 "bump-revision" => {
                     let value = value()?;

@@ -27,7 +27,12 @@ pub(super) struct Database {
 }
 
 impl Database {
-    pub(super) fn new(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
+    pub(super) fn new(
+        store: &Store,
+        accounts: &Accounts,
+        cluster: &str,
+        has_majority: bool,
+    ) -> Self {
         let contents = store.contents();
         let account_list = accounts.account_list();
         let compacted = RevisionKey {
@@ -45,16 +50,17 @@ impl Database {
                 accounts.revision().to_be_bytes().to_vec(),
             ),
         ];
+        let mut source = vec![entry(schema::CLUSTER_NAME, cluster.to_owned())];
+        if !has_majority {
+            source.push(entry(schema::WITHOUT_MAJORITY, "1"));
+        }
         let mut small_buckets = vec![
             (schema::META, meta),
             (schema::LEASES, leases(store)),
             (schema::AUTH, auth),
             (schema::USERS, users(&account_list)),
             (schema::ROLES, roles(&account_list)),
-            (
-                schema::CLUSTER,
-                vec![entry(schema::CLUSTER_NAME, cluster.to_owned())],
-            ),
+            (schema::CLUSTER, source),
         ];
         small_buckets.extend(schema::MEMBER_BUCKETS.map(|name| (name, Vec::new())));
         let small_buckets = small_buckets

@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 
 use super::bolt::Reader;
 use super::import::Imported;
-use super::{damaged, truncated};
+use super::{damaged, schema, truncated};
 
 /// The cluster name for a file that records none.
 const UNNAMED: &str = "(etcd)";
@@ -53,18 +53,37 @@ pub fn snapshot_to_backup_unverified(
     convert(file, out, false)
 }
 
+/// Returns whether a member of this server saved the snapshot `file` while no majority responded.
+/// Such a snapshot may lack acknowledged writes. The function blocks.
+///
+/// # Errors
+/// As for [`snapshot_to_backup`]. The hash is not verified.
+pub fn snapshot_lacks_majority(mut file: impl Read + Seek) -> io::Result<bool> {
+    let (content_bytes, _) = measure(&mut file)?;
+    let mut lacks_majority = false;
+    Reader::open(file, content_bytes)?.read(schema::CLUSTER, |key, _| {
+        lacks_majority |= key == schema::WITHOUT_MAJORITY;
+        Ok(())
+    })?;
+    Ok(lacks_majority)
+}
+
+/// Returns the length of the database in `file`, and whether a hash follows it.
+fn measure(file: &mut impl Seek) -> io::Result<(u64, bool)> {
+    let file_bytes = file.seek(SeekFrom::End(0))?;
+    if file_bytes % BLOCK_BYTES == HASH_BYTES {
+        Ok((file_bytes - HASH_BYTES, true))
+    } else {
+        Ok((file_bytes, false))
+    }
+}
+
 fn convert(
     mut file: impl Read + Seek,
     out: &mut dyn Write,
     verifies: bool,
 ) -> io::Result<Vec<String>> {
-    let file_bytes = file.seek(SeekFrom::End(0))?;
-    let has_hash = file_bytes % BLOCK_BYTES == HASH_BYTES;
-    let content_bytes = if has_hash {
-        file_bytes - HASH_BYTES
-    } else {
-        file_bytes
-    };
+    let (content_bytes, has_hash) = measure(&mut file)?;
     // Check the format first, so that an unrelated file is not reported as damaged just because its
     // length suggests a hash.
     Reader::open(&mut file, content_bytes)?;

@@ -19,7 +19,7 @@ mod warnings;
 use std::fmt::Display;
 use std::io;
 
-pub use file::{snapshot_to_backup, snapshot_to_backup_unverified};
+pub use file::{snapshot_lacks_majority, snapshot_to_backup, snapshot_to_backup_unverified};
 pub(crate) use stream::stream_snapshot;
 
 fn damaged(cause: impl Display) -> io::Error {

@@ -36,6 +36,8 @@ pub(super) const CLUSTER: &str = "cluster";
 /// Key in [`CLUSTER`] for the cluster's name, from which a restore derives another name. etcd
 /// ignores this key.
 pub(super) const CLUSTER_NAME: &[u8] = b"quorateCluster";
+/// Key in [`CLUSTER`] that exists only if no majority has confirmed the snapshot. Its value is `1`.
+pub(super) const WITHOUT_MAJORITY: &[u8] = b"quorateWithoutMajority";
 
 /// The position of a change in the history. Encoded as `revision: i64  '_'  sub_revision: i64`,
 /// big-endian, plus `t` for a tombstone.

@@ -48,13 +48,14 @@ struct SnapshotStream {
 pub(crate) async fn stream_snapshot(
     member: MemberHandle,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send, Status> {
-    let (store, accounts) = read_state(&member).await?;
+    let ((store, accounts), has_majority) = read_state(&member).await?;
     accounts
         .check_root(member.caller())
         .map_err(from_account_refusal)?;
     let owner = member.clone();
     let prepare = move || {
-        let database = Database::new(&store, &accounts, owner.node().cluster().as_str());
+        let cluster = owner.node().cluster().as_str();
+        let database = Database::new(&store, &accounts, cluster, has_majority);
         let permit =
             owner.reserve_unsent_keys(database.changes.sorted_keys().min(COUNTED_KEYS_MAX))?;
         Some((Writer::new(|| database.buckets()), permit))
@@ -77,8 +78,8 @@ pub(crate) async fn stream_snapshot(
 }
 
 /// Reads the state linearizably. Without a majority, returns the state after the last entry of this
-/// member's log.
-async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Status> {
+/// member's log. Also returns whether a majority has confirmed the state.
+async fn read_state(member: &MemberHandle) -> Result<((Store, Arc<Accounts>), bool), Status> {
     let read = |state: &State| (state.store.clone(), state.accounts.clone());
     let is_leaderless = *member.availability().borrow() == Availability::Leaderless;
     let linearizable = if is_leaderless {
@@ -91,7 +92,7 @@ async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Sta
     let last = status.last;
     // The empty state of a member without entries would look like a valid backup.
     if linearizable.is_ok() || last == Index::ZERO {
-        return linearizable;
+        return linearizable.map(|state| (state, true));
     }
     // Check the caller against the applied state first, because a replay of the log is expensive.
     // `LOCAL` reads that state without contacting other members.
@@ -99,7 +100,7 @@ async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Sta
     // Entries that are not applied may still be committed, so the snapshot must include them.
     let state = match member.log_replay().get().cloned() {
         _ if applied >= last => member.read(LOCAL, read).await?,
-        None => return linearizable,
+        None => return linearizable.map(|state| (state, true)),
         Some(replay) => {
             let replayed = member.scan_pool().run(move || replay()).await?;
             let replayed = replayed.map_err(|cause| {
@@ -113,7 +114,7 @@ async fn read_state(member: &MemberHandle) -> Result<(Store, Arc<Accounts>), Sta
     tracing::warn!(
         "no majority responds, so a snapshot has this member's entries up to {last}, and may lack later writes"
     );
-    Ok(state)
+    Ok((state, false))
 }
 
 impl SnapshotStream {

@@ -93,7 +93,7 @@ fn random_state(seed: u64, commands: u64) -> State {
 }
 
 fn database(state: &State) -> Vec<u8> {
-    let database = Database::new(&state.store, &state.accounts, "old");
+    let database = Database::new(&state.store, &state.accounts, "old", true);
     Writer::new(|| database.buckets()).chunk(usize::MAX)
 }
 

@@ -182,6 +182,9 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
         "--bump-revision=1000",
         "--mark-compacted",
     ];
+    let refused = cluster.restore(1, &file).unwrap_err();
+    assert!(refused.contains("without a majority"), "{refused}");
+    cluster.flags.push("--accept-missing-writes");
     (1..=2).for_each(|id| cluster.restore(id, &file).unwrap());
     let restore_flags = std::mem::take(&mut cluster.flags);
     (1..=2).for_each(|id| cluster.spawn(id, "new"));
