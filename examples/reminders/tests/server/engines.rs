@@ -68,21 +68,3 @@ fn change_engine_through_all_engines_keeps_writes_keys_and_timers() {
     cluster.start(1, "--peer 1={host}:{peer}");
     assert_eq!(cluster.waiting(1), written);
 }
-
-#[test]
-fn clean_stop_archives_the_last_acknowledged_write() {
-    if !is_installed("curl", "clean_stop") {
-        return;
-    }
-    let alone = "--peer 1={host}:{peer}";
-    let mut cluster = RemindersCluster::new("raft");
-    cluster.start(1, alone);
-    cluster.members.process(1).wait_for_log("took a base");
-    cluster.add(1, DAY_MS, "dentist");
-    cluster.members.terminate(1);
-    let restore = "restore first/archive-1 --new-cluster second --into second/1";
-    cluster.operate(1, restore).unwrap();
-    cluster.name = "second";
-    cluster.start(1, alone);
-    assert_eq!(cluster.waiting(1), ["dentist"]);
-}

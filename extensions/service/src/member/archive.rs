@@ -154,3 +154,30 @@ fn condition(error: Explanation) -> Condition {
     )
     .subject("--archive")
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate::archive::Archive;
+    use quorate::offline::History;
+    use quorate_tests::sum::Sum;
+
+    use super::*;
+
+    /// The runtime has one thread, so the published status still lacks the write at the stop.
+    #[tokio::test]
+    async fn drain_archives_write_that_was_just_acknowledged() {
+        let directory = tempfile::tempdir().unwrap();
+        let [node] = quorate::local::cluster(Sum::default).unwrap();
+        node.propose(1).await.unwrap();
+        let starting = MemberArchiver::start(directory.path(), &node, ArchiverConfig::default());
+        let mut archiver = starting.await.unwrap();
+        let has_base = archiver.archived.wait_for(|index| *index > Index::ZERO);
+        drop(has_base.await.unwrap());
+        node.propose(2).await.unwrap();
+        archiver.drain(&node).await;
+        let (last, _) = node.propose_indexed(3).await.unwrap();
+        archiver.drain(&node).await;
+        archiver.stop().await;
+        assert_eq!(Archive::open(directory.path()).unwrap().info().last, last);
+    }
+}
