@@ -25,6 +25,7 @@ pub(crate) struct Security {
     allow(
         clippy::unused_self,
         clippy::unused_async,
+        clippy::unused_async_trait_impl,
         clippy::unnecessary_wraps,
         reason = "with TLS there is more to do"
     )

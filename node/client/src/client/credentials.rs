@@ -68,7 +68,11 @@ impl ClientCredentials {
     /// message for the user.
     #[cfg_attr(
         not(feature = "tls"),
-        allow(clippy::unused_async, reason = "with TLS there is more to do")
+        allow(
+            clippy::unused_async,
+            clippy::unused_async_trait_impl,
+            reason = "with TLS there is more to do"
+        )
     )]
     pub(crate) async fn secure(
         &self,

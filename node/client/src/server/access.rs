@@ -178,7 +178,11 @@ impl ClientAccess {
     /// a reason.
     #[cfg_attr(
         not(feature = "tls"),
-        allow(clippy::unused_async, reason = "with TLS there is more to do")
+        allow(
+            clippy::unused_async,
+            clippy::unused_async_trait_impl,
+            reason = "with TLS there is more to do"
+        )
     )]
     pub(crate) async fn secure(&self, stream: ByteStream) -> io::Result<Socket<ByteStream>> {
         #[cfg(feature = "tls")]
