@@ -157,17 +157,31 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     self.members.accept_store(from, effective);
                     self.record_store(from, store);
                 }
-                self.dispatch(from, store, message, attachment);
             }
-            Admission::Discovery | Admission::Handshake => {
-                self.dispatch(from, store, message, attachment);
+            Admission::Discovery | Admission::Handshake => {}
+            Admission::Drop(response) => return self.drop_frame(from, store, response, attachment),
+        }
+        self.dispatch(from, store, message, attachment);
+    }
+
+    /// Sends `response` for a frame that is not admitted.
+    #[cold]
+    fn drop_frame(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        response: Response,
+        attachment: Attachment,
+    ) {
+        let cx = &mut self.cx;
+        match response {
+            Response::Nothing => {}
+            Response::Verdict => {
+                self.members
+                    .refuse_store(from, store, self.engine.membership(), cx);
             }
-            Admission::Drop(Response::Nothing) => {}
-            Admission::Drop(Response::Verdict) => {
-                self.members.refuse_store(from, store, effective, cx);
-            }
-            Admission::Drop(Response::Query) => self.members.query_store(from, cx),
-            Admission::Drop(Response::QueryAndReject(generation)) => {
+            Response::Query => self.members.query_store(from, cx),
+            Response::QueryAndReject(generation) => {
                 self.members.query_store(from, cx);
                 self.refuse_forwarded(generation, from, attachment);
             }
