@@ -15,11 +15,11 @@ use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
 use quorate::internal::{path_word, program_name};
 use quorate_durable::internal::{PIECE_BYTES, store_paced};
+use quorate_program::signals::interruption;
 use quorate_program::{Explain, Explanation};
 use serde_json::{Value, json};
 use tokio::fs::File;
 use tokio::io::{self, AsyncRead, AsyncSeek, AsyncSeekExt, AsyncWrite, ReadBuf, duplex};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
 use crate::console::print;
@@ -100,8 +100,7 @@ pub(crate) async fn store<T>(
     let write_error = |error| write_error(&name, &error);
     // Install the signal handlers before creating the file, which an interruption would otherwise
     // leave behind.
-    let interrupted = interruption()
-        .map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
+    let interrupted = interruption()?;
     let (temporary_file, temporary_path) =
         target::create_temporary(&destination).map_err(write_error)?;
     let writing = fill(File::from_std(temporary_file), &name);
@@ -154,21 +153,6 @@ async fn receive(
 
 pub(crate) fn write_error(name: &str, error: &io::Error) -> String {
     format!("the backup cannot be written to {name}: {error}")
-}
-
-/// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no
-/// longer kill the process.
-pub fn interruption() -> io::Result<impl Future<Output = ()>> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
-    Ok(async move {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
-    })
 }
 
 /// Verifies a backup file by reading it completely, and prints its metadata.

@@ -12,11 +12,11 @@ use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::internal::program_name;
 use quorate_load::{Ladder, OpenLoop, Report, Series};
+use quorate_program::signals::interruption;
 use quorate_program::{duration, size};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::backup::interruption;
 use crate::console::print;
 use crate::options::Options;
 use crate::text::printable;
@@ -156,8 +156,7 @@ pub(crate) async fn run(
     };
     bench.check().await?;
     bench.write_plot()?;
-    let interrupted = interruption()
-        .map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
+    let interrupted = interruption()?;
     bench.print_text(&format!(
         "{}\n\n{}",
         bench.report.title,

@@ -1,6 +1,5 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
-pub use crate::backup::interruption;
 pub use crate::command_line::CommandLine;
 pub use crate::exit_code::USAGE;
 pub use crate::failure::Failure;

@@ -40,6 +40,30 @@ pub fn hangups() -> Result<Signal, Explanation> {
     handler(SignalKind::hangup())
 }
 
+/// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP, for a command that cleans up before
+/// it ends. Under `nohup`, SIGHUP stays ignored.
+pub fn interruption() -> Result<impl Future<Output = ()>, Explanation> {
+    let mut termination = Termination::new()?;
+    let is_watched = is_ignored(SignalKind::hangup()) != Some(true);
+    let hangups = is_watched.then(hangups).transpose()?;
+    Ok(async move {
+        match hangups {
+            Some(mut hangups) => _ = termination.unless_requested(hangups.recv()).await,
+            None => termination.requested().await,
+        }
+    })
+}
+
+/// Returns whether the process ignores `kind`. Only Linux tells that without `unsafe` code.
+fn is_ignored(kind: SignalKind) -> Option<bool> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status
+        .lines()
+        .find_map(|line| line.strip_prefix("SigIgn:"))?;
+    let mask = u128::from_str_radix(mask.trim(), 16).ok()?;
+    Some(mask & (1 << (kind.as_raw_value() - 1)) != 0)
+}
+
 fn handler(kind: SignalKind) -> Result<Signal, Explanation> {
     signal(kind).map_err(|error| format!("cannot install a signal handler: {error}").into())
 }

@@ -61,8 +61,17 @@ async fn backup_overwrite_replaces_only_regular_files() {
 /// Starts a backup from `endpoints` that never respond. Returns the process and the name of its
 /// temporary file.
 fn begin_backup(directory: &std::path::Path, endpoints: &str) -> (Child, String) {
+    let quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    begin_backup_with(quorate, directory, endpoints)
+}
+
+/// Like [`begin_backup`], with the command that starts the program.
+fn begin_backup_with(
+    mut quorate: Command,
+    directory: &std::path::Path,
+    endpoints: &str,
+) -> (Child, String) {
     let before = fs::read_dir(directory).unwrap().count();
-    let mut quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));
     quorate
         .args(["--endpoint", endpoints, "backup", "counters"])
         .current_dir(directory);
@@ -122,6 +131,26 @@ fn backup_interrupted_leaves_nothing_that_blocks_a_retry() {
             "{signal} leaves nothing"
         );
     }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn backup_under_nohup_outlives_hangup() {
+    let unresponsive = std::net::TcpListener::bind(ANY_PORT).unwrap();
+    let endpoint = unresponsive.local_addr().unwrap().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    let mut nohup = Command::new("nohup");
+    nohup
+        .arg(env!("CARGO_BIN_EXE_quorate"))
+        .stdout(Stdio::null());
+    let (quorate, _) = begin_backup_with(nohup, directory.path(), &endpoint);
+    let mut kill = Command::new("kill");
+    kill.args(["-HUP", &quorate.id().to_string()]);
+    assert!(kill.status().unwrap().success());
+
+    // The backup goes on until it gives up on the endpoint.
+    let output = String::from_utf8(quorate.wait_with_output().unwrap().stderr).unwrap();
+    assert!(output.contains(&endpoint), "{output}");
 }
 
 pub(crate) async fn restore_listener(address: &str) -> RestoreListener {

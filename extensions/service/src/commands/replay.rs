@@ -7,9 +7,9 @@ use clap::{ArgMatches, Args, Command};
 use quorate::StateMachine;
 use quorate::internal::{program_name, select_replay};
 use quorate::offline::{Replay, Until};
-use quorate_cli::internal::interruption;
 use quorate_program::Explanation;
 use quorate_program::replay::{RehearseOptions, ReplayOptions};
+use quorate_program::signals::interruption;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -164,7 +164,7 @@ impl Scratch {
     /// Creates a temporary directory that a signal removes too, because it holds the users' data.
     fn temporary(runtime: &Runtime) -> std::io::Result<Self> {
         let _context = runtime.enter();
-        let interrupted = interruption()?;
+        let interrupted = interruption().map_err(std::io::Error::other)?;
         let temporary = TempDir::with_prefix(format!("{}-replay-", program_name()))?;
         let directory = temporary.path().to_owned();
         // The replay creates this subdirectory, which only its owner can read.
