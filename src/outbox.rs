@@ -6,4 +6,6 @@
 //! gets more repeated events.
 
 #[doc(inline)]
-pub use quorate_node::{Delivery, Outbox, OutboxQueue};
+pub use quorate_consensus_api::{Outbox, declare_outbox};
+#[doc(inline)]
+pub use quorate_node::{Delivery, OutboxQueue};

@@ -12,3 +12,4 @@ pub use crate::health::DirectoryUsage;
 pub use crate::primitives::identity::Lineage;
 pub use crate::state_machine::cancellation::{Cancellation, Guarded};
 pub use crate::state_machine::database;
+pub use crate::state_machine::outbox::{OutboxOf, PendingEvents, WithoutOutbox};

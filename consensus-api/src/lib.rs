@@ -135,6 +135,7 @@ pub use primitives::prng::Prng;
 pub use primitives::time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
 pub use record::RecordError;
 pub use state_machine::member::Member;
+pub use state_machine::outbox::Outbox;
 pub use state_machine::queryable::Queryable;
 pub use state_machine::{Failure, Snapshot, StateMachine};
 pub use storage::group_storage::{GroupStorage, LogRemoval, RecoveredGroups};

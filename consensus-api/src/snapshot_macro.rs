@@ -112,6 +112,8 @@ macro_rules! snapshot_with_serde {
     (0 => $first:ty $(, $since:literal => $form:ty)* $(,)?) => {
         type Snapshot = $crate::SerdeForm<Self>;
 
+        $crate::declare_outbox!();
+
         /// Takes a snapshot in the newest format.
         fn snapshot(&self) -> Self::Snapshot {
             <Self as $crate::StateMachine>::snapshot_at(self, u32::MAX)
@@ -158,6 +160,8 @@ macro_rules! snapshot_with_serde {
     };
     () => {
         type Snapshot = $crate::SerdeSnapshot<Self>;
+
+        $crate::declare_outbox!();
 
         fn snapshot(&self) -> Self::Snapshot {
             $crate::SerdeSnapshot(::core::clone::Clone::clone(self))

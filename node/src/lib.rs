@@ -98,7 +98,7 @@ pub use host::config::HostConfig;
 pub use host::{Host, HostStatus};
 pub use local_network::{LocalNetwork, LocalTransport};
 pub use memory_log::{MemoryLog, MemoryReader};
-pub use outbox::{Delivery, Outbox, OutboxQueue};
+pub use outbox::{Delivery, OutboxQueue};
 pub use quorate_consensus_api::internal::Cancellation;
 #[doc(inline)]
 pub use quorate_replica::{

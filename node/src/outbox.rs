@@ -1,8 +1,7 @@
-//! [`Outbox`]: events in the replicated state, which one member delivers to another system.
+//! The delivery of the events in an [`Outbox`] to another system.
 //!
 //! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later
-//! deliverer therefore has a higher token, on every engine. The library keeps no replicated state
-//! of its own for the outbox.
+//! deliverer therefore has a higher token, on every engine and after a restore.
 //!
 //! The *deliverer* is the member that currently delivers the events.
 
@@ -13,7 +12,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{Either, select};
-use quorate_consensus_api::{ClusterId, ConnectionState, Error, Index, Role, StateMachine};
+use quorate_consensus_api::{ClusterId, ConnectionState, Error, Index, Outbox, Role, StateMachine};
 use quorate_replica::internal::{OutboxReport, log_field};
 use quorate_replica::{ReadLevel, Status};
 use quorate_retry::Backoff;
@@ -28,31 +27,6 @@ const EVENTS_MAX: usize = 256;
 /// Maximum backoff after a failed delivery.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// Any error. It is the same type as [`DiskError`](crate::DiskError).
-type ReadError = Box<dyn std::error::Error + Send + Sync>;
-
-/// A state with a queue of events for another system, such as webhooks or mails. `C` is the state
-/// machine's command.
-///
-/// A command adds an event to the queue, atomically with its other changes.
-/// [`Node::deliver_outbox`] delivers the events. A state in memory can keep them in an
-/// [`OutboxQueue`], and a database in a table.
-pub trait Outbox<C> {
-    /// The type of the events.
-    type Event: Send + 'static;
-
-    /// Returns up to `count_max` of the oldest events, each with its sequence number. Sequence
-    /// numbers begin at 1 or above, increase, and are never used again.
-    ///
-    /// # Errors
-    /// An error of the database. The deliverer logs it and retries.
-    fn pending(&self, count_max: usize) -> Result<Vec<(u64, Self::Event)>, ReadError>;
-
-    /// Returns the command that removes all events up to and including `sequence`. The command may
-    /// find no such events.
-    fn acknowledge(sequence: u64) -> C;
-}
-
 /// An event that is being delivered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -61,10 +35,10 @@ pub struct Delivery<E> {
     pub event: E,
     /// The event's sequence number.
     pub sequence: u64,
-    /// The cluster ID and the sequence number as text. Every delivery of the event has the same
-    /// key, and no other event has this key.
+    /// The ID of the cluster that has created the event, and the sequence number, as text. Every
+    /// delivery of the event has the same key, also after a restore, and no other event has this key.
     pub idempotency_key: String,
-    /// A number that is higher for each new deliverer in this cluster. A receiver that rejects
+    /// A number that is higher for each new deliverer, also after a restore. A receiver that rejects
     /// numbers below the highest number that it has seen is safe from a former deliverer that was
     /// paused or cut off.
     pub fencing_token: u64,
@@ -173,6 +147,12 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
+        const {
+            assert!(
+                S::OUTBOX.is_some(),
+                "add `quorate::outbox::declare_outbox!();` to the implementation of `StateMachine` or `DiskStateMachine`"
+            );
+        }
         let mut status = self.watch();
         let mut progress = Progress::default();
         loop {
@@ -302,7 +282,11 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         };
         // Other members see progress only in acknowledgements, and take over without any.
         let acknowledge_at = self.shared().now() + self.shared().timing.election_timeout_max / 4;
+        let origins = self.on_applier(|applier| applier.event_origins().to_vec());
+        let origins = origins.await.map_err(|error| error.to_string())?;
         for (sequence, event) in self.pending(EVENTS_MAX).await? {
+            let origin = origins.iter().find(|(_, last)| sequence <= *last);
+            let cluster = origin.map_or(cluster, |(origin, _)| *origin);
             let idempotency_key = format!("{cluster}-{sequence}");
             let delivered = deliver(Delivery {
                 event,

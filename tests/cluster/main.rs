@@ -26,7 +26,7 @@ use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsa
 use requests::{batching, distance, encodings, reads, sessions, writes};
 use services::{
     abandoned_reads, change_times, disk, disk_recovery, disk_reserve, events, export_costs, keys,
-    rehearsal, replay, retention, shutdown, slow_apply,
+    rehearsal, replay, restored_numbers, retention, shutdown, slow_apply,
 };
 use state_machines::{machines, placement};
 
@@ -237,6 +237,13 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         copying_export_is_removed_at_reserve_and_not_repeated,
         export_that_fills_disk_delays_commits_and_stops_no_node,
         shutdown_ends_uncancellable_export_at_its_next_file,
+    }
+    restored_numbers {
+        restored_state_in_memory_issues_nothing_again,
+        restored_state_on_disk_issues_nothing_again,
+        restored_database_behind_first_checkpoint_is_kept,
+        restore_without_state_machine_refuses_other_service,
+        failed_restore_into_any_storage_is_no_first_start,
     }
     disk_recovery {
         backup_restores_data_and_sessions,

@@ -317,6 +317,8 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     type Command = Command;
     type Response = Response;
 
+    quorate::outbox::declare_outbox!();
+
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let fails = batch.version() > 0 && self.probe.fails_migrations.load(SeqCst);
         assert!(!fails, "a column is missing");
@@ -435,7 +437,7 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     }
 }
 
-impl Outbox<Command> for DiskJobs<true> {
+impl<const WANTS_MEMBERS: bool> Outbox<Command> for DiskJobs<WANTS_MEMBERS> {
     type Event = u64;
 
     fn pending(&self, count_max: usize) -> Result<Vec<(u64, u64)>, DiskError> {

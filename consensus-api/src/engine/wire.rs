@@ -3,8 +3,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{
-    ClusterId, DurableState, Generation, GroupId, Incarnation, Index, LogTime, MessageError,
-    NodeId, ReadId, SessionId, StoreId, Time,
+    ChangePosition, ClusterId, DurableState, Generation, GroupId, Incarnation, Index, LogTime,
+    MessageError, NodeId, ReadId, SessionId, StoreId, Time,
 };
 
 /// The little-endian encoding of a message or of a message field.
@@ -219,6 +219,7 @@ wire!(NodeId { 0 });
 wire!(ReadId { 0 });
 wire!(StoreId { 0 });
 wire!(Time { 0 });
+wire!(ChangePosition { index, offset });
 wire!(DurableState { generation, index });
 wire!(Generation { round, node });
 wire!(SessionId { index, offset });

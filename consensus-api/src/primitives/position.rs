@@ -12,6 +12,22 @@ use crate::{LogTime, NodeId};
 pub struct Index(pub u64);
 
 impl Index {
+    /// Returns the value at which a restored counter continues. `self` is its restored value, and
+    /// `start` is the argument of
+    /// [`StateMachine::cluster_restored`](crate::StateMachine::cluster_restored).
+    ///
+    /// The result is `start`, which is a time in microseconds, and so is above any counter that
+    /// grows by less than a million in a second. If a wrong clock has put the counter ahead of
+    /// `start`, the counter skips 2^32 values instead.
+    #[must_use]
+    pub const fn skip_issued(self, start: Self) -> Self {
+        if self.0 < start.0 {
+            start
+        } else {
+            Self(self.0.saturating_add(1 << 32))
+        }
+    }
+
     /// The position before the first entry.
     pub const ZERO: Self = Self(0);
 
@@ -88,8 +104,8 @@ impl Generation {
 /// [`StateMachine::apply`](crate::StateMachine::apply).
 ///
 /// The context is equal on every replica, and is a state machine's only input besides the command.
-/// Derive timestamps and unique IDs from it. An ID needs all three fields, because a restored
-/// cluster uses the positions after its backup again.
+/// Derive timestamps and unique IDs from it. The pair of `index` and `offset` never repeats, because
+/// a restored cluster begins above the indexes of the old cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ApplyContext {
     /// The index of the entry that holds the command.

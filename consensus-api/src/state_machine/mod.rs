@@ -4,6 +4,7 @@
 pub(crate) mod cancellation;
 pub mod database;
 pub(crate) mod member;
+pub(crate) mod outbox;
 pub(crate) mod queryable;
 
 use std::fmt::Write as _;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use self::database::Database;
+use self::outbox::PendingEvents;
 use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 
 /// The replicated service: a deterministic state machine that applies the commands of the log.
@@ -62,6 +64,7 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 /// | get a command when a timer fires or the members change | [`next_timer`](Self::next_timer), [`members_changed`](Self::members_changed) |
 /// | keep clients from sending such commands | [`is_internal_command`](Self::is_internal_command) |
 /// | change commands or the state in a [rolling upgrade](#upgrades) | [`machine_version`](Self::machine_version), [`version_needed`](Self::version_needed), [`version_agreed`](Self::version_agreed), [`snapshot_at`](Self::snapshot_at), [`restore_at`](Self::restore_at) |
+/// | keep a counter from repeating its values after a restore | [`cluster_restored`](Self::cluster_restored) |
 /// | detect unreadable snapshots and diverged replicas | [`proofread`](Self::proofread), [`digest`](Self::digest) |
 /// | persist the state without `DiskStateMachine` | [`applied`](Self::applied), [`cluster_id`](Self::cluster_id), [`set_cluster_id`](Self::set_cluster_id) |
 ///
@@ -108,6 +111,11 @@ pub trait StateMachine: Send + 'static {
     type Response: Payload;
     /// A point-in-time copy of the whole state.
     type Snapshot: Snapshot;
+
+    /// Reads the state's [`Outbox`](crate::Outbox), if it has one. Do not set it by hand:
+    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) and
+    /// [`declare_outbox!`](crate::declare_outbox) do.
+    const OUTBOX: Option<PendingEvents<Self>> = None;
 
     // The required methods.
 
@@ -267,6 +275,22 @@ pub trait StateMachine: Send + 'static {
     fn restore_at(&mut self, version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         let _ = version;
         self.restore(from)
+    }
+
+    // Restores.
+
+    /// Notifies the state machine that a restore or a recovery begins a new cluster with this
+    /// state. The log of that cluster begins after `start`, which is above every index that the old
+    /// cluster has issued. The default does nothing.
+    ///
+    /// The old cluster may have issued further values of a counter in the state. If such values
+    /// leave the service, raise the counter with [`Index::skip_issued`]. IDs from [`ApplyContext`]
+    /// need no such step. A state machine that contains another must pass the call on.
+    ///
+    /// Each initial member calls this method before the first command. A state that persists
+    /// itself may get the same call again after a crash.
+    fn cluster_restored(&mut self, start: Index) {
+        let _ = start;
     }
 
     // Detecting faults of the state machine.

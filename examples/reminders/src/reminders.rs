@@ -119,6 +119,8 @@ impl DiskStateMachine for Reminders {
     type Command = Command;
     type Response = Option<u64>;
 
+    quorate::outbox::declare_outbox!();
+
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut tables = self.0.begin_write()?;
         tables.set_durability(Durability::None)?;

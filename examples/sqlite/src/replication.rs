@@ -13,6 +13,8 @@ impl DiskStateMachine for Sqlite {
     type Command = Command;
     type Response = Outcome;
 
+    quorate::outbox::declare_outbox!();
+
     fn apply(&self, commands: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut batch = self.begin()?;
         batch.set_version(commands.version())?;

@@ -573,6 +573,19 @@ impl Contents {
         self.digest = self.digest.wrapping_sub(removed.digest());
     }
 
+    /// Continues at the higher `revision`, without any history.
+    pub(crate) fn skip_to(&mut self, revision: Revision) {
+        *self = Self {
+            revision,
+            compacted: revision,
+            keys: std::mem::take(&mut self.keys),
+            live_bytes: self.live_bytes,
+            keys_size_bytes: self.keys_size_bytes,
+            digest: self.digest,
+            ..Self::default()
+        };
+    }
+
     /// Sets the current revision and the compaction revision, for restores and imports.
     pub(crate) fn set_revisions(&mut self, revision: Revision, compacted: Revision) {
         self.revision = revision;

@@ -5,6 +5,7 @@
 
 pub(crate) mod continuation;
 pub(crate) mod initial_state;
+pub(crate) mod restoration;
 
 use std::sync::{Arc, OnceLock};
 

@@ -6,12 +6,12 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
+use quorate_consensus_api::internal::{Cancellation, PendingEvents};
 use quorate_consensus_api::{
-    ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,
+    ApplyContext, Failure, Index, LogTime, Member, Outbox, Queryable, Snapshot, StateMachine,
 };
 use quorate_durable::internal::{Claim, Purpose, allocated_bytes, check_reserve};
 use quorate_lock::lock;
@@ -21,7 +21,6 @@ use crate::disk::directory::{self, OwnedDirectory};
 use crate::disk::export_watch::{ExportWatch, wait_for_watched_exports};
 use crate::disk::store::{Opened, Store, commit};
 use crate::disk::{DiskError, DiskQueryable, DiskStateMachine, Export};
-use crate::outbox::Outbox;
 
 /// The state machine of a service whose state is in the database `D`. It dereferences to `D`, so a
 /// read closure calls the methods of `D`.
@@ -149,6 +148,11 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     type Command = D::Command;
     type Response = D::Response;
     type Snapshot = DiskSnapshot;
+
+    const OUTBOX: Option<PendingEvents<Self>> = match D::OUTBOX {
+        Some(_) => Some(|state| D::OUTBOX.map_or(Ok(None), |pending| pending(state))),
+        None => None,
+    };
 
     /// Panics. A node applies commands through [`DiskStateMachine::apply`], and this method has no
     /// way to return an error.

@@ -41,9 +41,9 @@ pub struct Change<C> {
 #[non_exhaustive]
 pub enum ChangeError {
     /// This node no longer has the commands at the stream's position. Another member may still have
-    /// them.
+    /// them, unless a restore has discarded them.
     #[error(
-        "the changes at {wanted} are compacted, and this node has them from {first} on; read the state again, and raise `keep_bytes` or `keep_duration` to keep more"
+        "the changes at {wanted} are compacted or precede a restore, and this node has them from {first} on; read the state again, and raise `keep_bytes` or `keep_duration` to keep more"
     )]
     Compacted {
         /// The position of the stream.
@@ -99,8 +99,9 @@ impl<S: StateMachine, D> Node<S, D> {
     /// A slow consumer neither delays the node nor retains the log, and buffers about 1 MiB. The
     /// stream keeps the node alive, like any handle.
     ///
-    /// A restored cluster uses positions again. So a consumer that stores its position calls
-    /// [`resume_changes`](Self::resume_changes).
+    /// In a restored cluster, a stream continues if it has read exactly the restored commands. Any
+    /// other position of the old cluster fails with [`ChangeError::Compacted`].
+    /// [`resume_changes`](Self::resume_changes) also detects the position of an unrelated cluster.
     pub fn changes(&self, from: ChangePosition) -> Changes<S> {
         Changes {
             node: self.of_any_engine(),

@@ -110,7 +110,7 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Runs `work` on the applier after the entries that it has received. Needs no leader.
-    pub(super) async fn on_applier<A: Send + 'static>(
+    pub(crate) async fn on_applier<A: Send + 'static>(
         &self,
         work: impl FnOnce(&mut AnyApplier) -> A + Send + 'static,
     ) -> Result<A, Error> {

@@ -9,6 +9,7 @@ use quorate_replica::{ApplyWork, Replica};
 use tokio::sync::watch;
 
 use crate::disk::archive::Checkpoint;
+use crate::handle::shared::ServiceType;
 use crate::recovery::restore::deferred_replay;
 use crate::start::reconcile::is_database_outdated;
 use crate::start_checks::refuse;
@@ -27,9 +28,12 @@ pub(super) fn save_initial_state<E: Engine, P, R>(
     if !replica.is_saving_initial_state() {
         return Ok(());
     }
+    let node = replica.identity().node;
     for work in std::mem::take(&mut replica.direct_outputs().apply) {
         if let ApplyWork::Bootstrapped(members) = work {
-            applier.bootstrapped(members);
+            applier
+                .bootstrapped(members)
+                .map_err(|failure| refuse(node, failure.0))?;
         }
     }
     let (_owner, owned) = watch::channel(());
@@ -45,7 +49,6 @@ pub(super) fn save_initial_state<E: Engine, P, R>(
         Ok(mark)
     });
     replica.snapshot_taken(replica.now(), saved.map_err(|failure| failure.0));
-    let node = replica.identity().node;
     match replica.stopped() {
         Some(cause) => Err(StartError::Log {
             node,
@@ -66,7 +69,7 @@ pub(super) struct RecoveredApplier {
 /// Opens the applier of a starting node. The applier restores the newest snapshot, unless its
 /// database is [outdated](is_database_outdated).
 pub(super) fn recover_applier(
-    machine: Box<dyn StartingMachine>,
+    (machine, service): (Box<dyn StartingMachine>, &ServiceType),
     members: &Membership,
     continuation: Option<ClusterContinuation>,
     snapshots: &dyn SnapshotStorage,
@@ -81,7 +84,7 @@ pub(super) fn recover_applier(
                 ..newest.mark().clone()
             };
             let (machine, saved) = deferred_replay::complete(
-                machine,
+                (machine, service),
                 newest,
                 snapshots,
                 &mark,

@@ -152,7 +152,7 @@ pub(super) fn launch<E: Engine>(
     } = match &damaged {
         Some(damaged) => damaged.open_applier(machine, first_members)?,
         None => recover_applier(
-            machine,
+            (machine, &service),
             first_members,
             continued,
             &*snapshots,

@@ -20,13 +20,14 @@ use quorate_consensus_api::{
     Engine, Generation, Index, NodeId, Recovered, SnapshotMark, SnapshotReader, StartError,
 };
 use quorate_replica::Replica;
-use quorate_replica::internal::AnyApplier;
+use quorate_replica::internal::{AnyApplier, SnapshotHeader};
 
 use crate::disk::directory;
 use crate::disk::store::lacks_entries;
 use crate::host::group_setup::GroupSetup;
 use crate::start::damaged_snapshot::DamagedSnapshot;
 use crate::start_checks::{check_persisted_index, is_checkpoint, refuse};
+use crate::worker::block_on::ReadSnapshot;
 use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// What a starting node knows about its files.
@@ -126,5 +127,10 @@ pub(super) fn is_database_outdated(
     // The first checkpoint of a cluster may refer to the initial files, which the restore compares.
     let may_be_initial = mark.generation == Generation::ZERO && database.initial_digest().is_some();
     let is_received = directory::received(database.directory(), mark.index).exists();
-    Ok(!may_be_initial && !is_received && is_checkpoint(snapshot, node, fallback)?)
+    if may_be_initial || is_received || !is_checkpoint(snapshot, node, fallback)? {
+        return Ok(false);
+    }
+    let header = SnapshotHeader::read_from(&mut ReadSnapshot::new(snapshot, fallback));
+    let header = header.map_err(|failure| refuse(node, failure.0))?;
+    Ok(!applier.is_renumbered_by(&header, mark.index))
 }

@@ -379,10 +379,7 @@ impl Worker {
                     &mut ReplySink::new(&mut |reply| responder.respond(reply)),
                 )
             }
-            ApplyWork::Bootstrapped(members) => {
-                self.applier.bootstrapped(members);
-                Ok(())
-            }
+            ApplyWork::Bootstrapped(members) => self.applier.bootstrapped(members),
             // The previous restore has found a newer snapshot than it asked for.
             ApplyWork::Restore(mark) if Some(mark.index) <= self.restored => Ok(()),
             ApplyWork::Restore(mark) => {

@@ -84,8 +84,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 
-use quorate_consensus_api::{Engine, NodeId, SerdePayload, StateMachine};
-use quorate_node::{DiskError, DiskStateMachine, NodeConfig, OnDisk, Outbox};
+use quorate_consensus_api::{Engine, NodeId, Outbox, SerdePayload, StateMachine};
+use quorate_node::{DiskError, DiskStateMachine, NodeConfig, OnDisk};
 
 use self::history::Observation;
 pub use self::kinds::KindCounts;

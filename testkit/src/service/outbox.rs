@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_consensus_api::{ChangePosition, Failure, Index, NodeId, StateMachine};
-use quorate_node::{Delivery, DiskError, Outbox};
+use quorate_consensus_api::{ChangePosition, Failure, Index, NodeId, Outbox, StateMachine};
+use quorate_node::{Delivery, DiskError};
 
 use super::history::{History, Source};
 use super::member::Member;

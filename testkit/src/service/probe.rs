@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_consensus_api::internal::Cancellation;
+use quorate_consensus_api::internal::PendingEvents;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
@@ -201,6 +202,11 @@ impl<S: StateMachine> StateMachine for Probe<S> {
     type Response = S::Response;
     type Snapshot = S::Snapshot;
 
+    const OUTBOX: Option<PendingEvents<Self>> = match S::OUTBOX {
+        Some(_) => Some(|probe| S::OUTBOX.map_or(Ok(None), |pending| pending(&probe.machine))),
+        None => None,
+    };
+
     fn apply(&mut self, at: ApplyContext, tagged: Self::Command) -> S::Response {
         self.machine.apply(at, tagged.command)
     }
@@ -279,6 +285,10 @@ impl<S: StateMachine> StateMachine for Probe<S> {
     fn version_agreed(&mut self, version: u32) {
         self.version = version;
         self.machine.version_agreed(version);
+    }
+
+    fn cluster_restored(&mut self, start: Index) {
+        self.machine.cluster_restored(start);
     }
 
     fn digest(&self) -> Option<u64> {

@@ -307,7 +307,10 @@ impl<E: Engine> Simulation<E> {
                 let wait = wait + limits.snapshot_time;
                 self.schedule_for_node(at, wait, NodeEvent::SnapshotKept { mark, bytes });
             }
-            Some(ApplyWork::Bootstrapped(members)) => running.applier.bootstrapped(members),
+            Some(ApplyWork::Bootstrapped(members)) => running
+                .applier
+                .bootstrapped(members)
+                .expect("no simulated log is restored"),
             Some(ApplyWork::Entry { .. }) | None => {}
         }
         self.advance_replica(at)

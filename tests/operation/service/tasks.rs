@@ -102,6 +102,8 @@ impl DiskStateMachine for DiskTasks {
     type Command = Command;
     type Response = usize;
 
+    quorate::outbox::declare_outbox!();
+
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         // A timer in a loop would otherwise take a whole processor.
         thread::sleep(Duration::from_millis(5));

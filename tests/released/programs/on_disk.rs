@@ -88,6 +88,8 @@ impl DiskStateMachine for Counters {
     type Command = Command;
     type Response = u64;
 
+    quorate::outbox::declare_outbox!();
+
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Fallible {
         assert_eq!(batch.version(), 0);
         let mut transaction = self.0.begin_write()?;

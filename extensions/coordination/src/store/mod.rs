@@ -13,12 +13,13 @@ mod write_txn;
 use std::io::Read;
 use std::time::Duration;
 
-use quorate_consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
+use quorate_consensus_api::{ApplyContext, Failure, Index, LogTime, StateMachine};
 
 use crate::command::{Answer, Command, Done};
 use crate::contents::Contents;
 use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
+use crate::revision::Revision;
 use crate::size::{EVENT_BYTES, LEASE_BYTES};
 pub use crate::store::format::StoreSnapshot;
 use crate::store::leases::{LeaseClock, Leases, TTL_SECONDS_MAX, TTL_SECONDS_MIN};
@@ -54,7 +55,8 @@ const NEGATIVE_LEASE_IDS: u32 = 1;
 ///
 /// A state machine that contains a store must map its own agreed version to a version of the store,
 /// and pass that to [`version_agreed`](StateMachine::version_agreed). Version 1 adds deletes of any
-/// size, higher read limits, and negative lease IDs.
+/// size, higher read limits, and negative lease IDs. It must also pass on
+/// [`cluster_restored`](StateMachine::cluster_restored).
 #[derive(Clone, Default, Debug)]
 pub struct Store {
     contents: Contents,
@@ -130,6 +132,14 @@ impl StateMachine for Store {
 
     fn version_agreed(&mut self, version: u32) {
         self.version = version;
+    }
+
+    /// Moves the revision above every revision of the old cluster, and compacts the history. So no
+    /// fencing token repeats, and a watcher of the old cluster fails instead of missing changes.
+    fn cluster_restored(&mut self, start: Index) {
+        let revision = Index(self.contents.revision().0).skip_issued(start);
+        self.contents.skip_to(Revision(revision.0));
+        self.watches.reset(&self.contents);
     }
 
     fn proofread(_version: u32, from: &mut dyn Read) -> Result<(), Failure> {
@@ -359,8 +369,8 @@ impl Store {
         })
     }
 
-    /// Returns an unused lease ID. The ID also depends on the revision, because log indexes may
-    /// restart after a restore, and the ID of an earlier lease must not be reused.
+    /// Returns an unused lease ID. The ID also depends on the revision, because log indexes
+    /// restart in a cluster that begins with an imported state, and the ID of an earlier lease must not be reused.
     fn unused_lease_id(&self, at: ApplyContext) -> LeaseId {
         let parts = [
             at.index.0,

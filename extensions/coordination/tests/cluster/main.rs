@@ -34,6 +34,7 @@ on_every_engine! {
         watch_on_restarted_member_misses_no_change,
         watch_on_stopped_member_returns_error,
         lease_expires_when_only_a_follower_ticks,
+        restored_cluster_repeats_no_revision,
     }
     guards {
         lock_contended_is_granted_in_request_order,

@@ -1,10 +1,16 @@
 //! Tests of requests on leaders and followers, and across restarts.
 
+use std::io::Cursor;
+
+use quorate::NodeId;
+use quorate::admin::NewCluster;
+use quorate::backup::restore_backup;
 use quorate::engine::Engine;
 use quorate_coordination::{
     Command, Condition, Coordination, Done, Error, KeyRange, Put, RangeQuery, Refusal, Revision,
     Store, Transaction,
 };
+use quorate_tests::ClusterSetup;
 use quorate_tests::wait::eventually;
 
 use crate::{settings, start, until_count};
@@ -128,4 +134,33 @@ pub(crate) async fn lease_expires_when_only_a_follower_ticks<E: Engine>() {
     }
     // Reads do not advance the lease clock.
     until_count(&other, "a", 0).await;
+}
+
+pub(crate) async fn restored_cluster_repeats_no_revision<E: Engine>() {
+    let [old, _second, _third] = start::<E>(&settings());
+    let kept = old.put("k", "kept").await.unwrap();
+    let mut backup = Vec::new();
+    old.node().backup(&mut backup).await.unwrap();
+    let lost = old.put("k", "lost").await.unwrap();
+    let setup = ClusterSetup::<E>::new("restored", [1]).on_files();
+    let new = NewCluster {
+        name: "restored".to_owned(),
+        members: vec![NodeId(1)],
+    };
+    let to = (NodeId(1), setup.log(1));
+    restore_backup::<E, _>("settings", Cursor::new(backup), &new, to, Store::default())
+        .await
+        .unwrap();
+    let new = Coordination::new(setup.start_node(1, Store::default())).unwrap();
+    assert_eq!(new.get("k").await.unwrap().unwrap().mod_revision, kept);
+    let written = new.put("k", "new").await.unwrap();
+    assert!(written > lost, "{written} after {lost}");
+    let resumed = async { new.watch("k", Some(lost.next())).await?.next().await };
+    let refused = resumed.await;
+    assert!(
+        matches!(refused, Err(Error::Refused(Refusal::Compacted { .. }))),
+        "{refused:?}"
+    );
+    let mut changes = new.watch("k", Some(written)).await.unwrap();
+    assert_eq!(changes.next().await.unwrap().events[0].now.value, "new");
 }

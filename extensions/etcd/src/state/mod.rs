@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::BytesMut;
-use quorate::machine::{Failure, LogTime};
+use quorate::machine::{Failure, Index, LogTime};
 use quorate::{ApplyContext, NodeId, Queryable, StateMachine};
 use quorate_coordination::{Done, Store, Watches};
 use serde::{Deserialize, Serialize};
@@ -425,6 +425,16 @@ impl StateMachine for State {
             .store(self.store.size_bytes(), Ordering::Relaxed);
         self.publish_limits();
         Ok(())
+    }
+
+    fn cluster_restored(&mut self, start: Index) {
+        self.store.cluster_restored(start);
+        let store_bytes = self.store.size_bytes();
+        self.published
+            .store_bytes
+            .store(store_bytes, Ordering::Relaxed);
+        self.quotas.clear_if_room(EMPTY_BYTES + store_bytes);
+        self.publish_limits();
     }
 
     fn may_block(&self) -> bool {

@@ -44,6 +44,10 @@ impl AnyApplier {
     /// Returns the position at which a change stream at `position` can continue without missing a
     /// command, if that position is later.
     pub fn skip_gap(&self, position: ChangePosition) -> Option<ChangePosition> {
+        let point = self.restore_point.as_ref();
+        if let Some(resumed) = point.and_then(|point| point.resume(position)) {
+            return Some(resumed);
+        }
         let gaps = [
             CommandGap {
                 from: self.commands_end,

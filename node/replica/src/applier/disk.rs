@@ -7,7 +7,7 @@
 //! ```text
 //!  key 1    progress: u8 format, u64 index, generation, u64 log time, version, optional cluster ID, u32 number of journal records,
 //!           u32 length and membership, timers and labels, position after the last command, late entries,
-//!           from the level of idempotency keys on: the ranges of their queues
+//!           from the level of idempotency keys on: the ranges of their queues; in a restored cluster: the restore point
 //!  key 2    base: the session table as in a snapshot, then the skipped commands
 //!  key 3..  journal: for each later transaction with session requests, u32 length and the changes, then the skipped commands
 //!  key 2^30..  the pages of the idempotency keys and of their responses
@@ -31,7 +31,9 @@ use crate::applier::control::ControlState;
 use crate::applier::keys::{Keys, StoredKeys};
 use crate::applier::late_entries::LateEntries;
 use crate::applier::machine::AnyDatabase;
+use crate::applier::restore_point::RestorePoint;
 use crate::applier::sessions::{Limits, Sessions};
+use crate::applier::snapshot_extension::Extension;
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::cluster_version::ClusterVersion;
 use crate::format::agreement::Agreement;
@@ -277,6 +279,9 @@ impl AnyApplier {
         {
             disk.stored_keys.encode(&mut out);
         }
+        if let Some(point) = &self.restore_point {
+            point.put(&mut out);
+        }
         out.into()
     }
 
@@ -311,6 +316,7 @@ impl AnyApplier {
                 StoredKeys::decode(&mut progress).ok_or_else(|| damaged(PROGRESS_KEY))?;
             self.keys.load(&disk.stored_keys, record, damaged)?;
         }
+        self.restore_point = RestorePoint::decode(&mut progress);
         let mut base = record(BASE_KEY)?;
         disk.base_bytes = Some(base.len());
         self.sessions = Sessions::restore(&Limits::CURRENT, &mut (&mut base).reader())
@@ -384,6 +390,8 @@ impl AnyApplier {
             // The database is left from the cluster before a restore, and may be the reason for
             // that restore.
             false
+        } else if self.is_renumbered_by(header, mark.index) {
+            true
         } else {
             self.applied == mark.index
                 && self.machine_cluster.is_none_or(|own| Some(own) == cluster)
@@ -406,6 +414,17 @@ impl AnyApplier {
         Ok(())
     }
 
+    /// Returns whether the snapshot of entry `index` only moves the restored state in the database
+    /// to the start of the new log.
+    pub fn is_renumbered_by(&self, header: &SnapshotHeader, index: Index) -> bool {
+        let point = Extension::decode(header, index)
+            .ok()
+            .and_then(|it| it.restore_point);
+        self.generation == Generation::ZERO
+            && self.machine_cluster.is_none()
+            && point.is_some_and(|point| point.renumbers(self.applied, index))
+    }
+
     /// Replaces all records in the database with the applier's state, durably.
     pub(super) fn rewrite_records(&mut self) -> Result<(), Failure> {
         self.require_new_base();
@@ -419,7 +438,7 @@ impl AnyApplier {
     }
 
     /// Makes the next records include a new base, and all pages of the keys.
-    fn require_new_base(&mut self) {
+    pub(super) fn require_new_base(&mut self) {
         if let Some(disk) = &mut self.disk {
             disk.base_bytes = None;
             disk.stored_keys = StoredKeys::default();

@@ -147,6 +147,9 @@ impl AnyApplier {
         self.skipped.encode(&mut extension);
         put_commands_end(self.commands_end, &mut extension);
         self.late.encode(&mut extension);
+        if let Some(point) = &self.restore_point {
+            point.put(&mut extension);
+        }
         let extension = extension.freeze();
         let is_on_disk = self.disk.is_some();
         SnapshotHeader {
@@ -170,7 +173,7 @@ impl AnyApplier {
 
     /// Returns the ID of the session that `command` opens.
     ///
-    /// A restored or rebuilt cluster uses the same log positions again. The incarnation of the
+    /// A rebuilt cluster uses the same log positions again. The incarnation of the
     /// proposing process is random, so it distinguishes the sessions of two clusters. All members
     /// must derive the same ID, so this needs the agreed version.
     pub(super) fn session_id(&self, entry: &Entry, at: ApplyContext, command: &[u8]) -> SessionId {

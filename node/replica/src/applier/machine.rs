@@ -5,6 +5,7 @@
 
 use std::any::Any;
 use std::io::{self, Read, Write};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -34,6 +35,12 @@ pub trait AnyMachine: Any + Executor + Send {
     fn may_block(&self) -> bool;
 
     fn version_agreed(&mut self, version: u32);
+
+    fn cluster_restored(&mut self, start: Index);
+
+    /// Returns the sequence numbers of the first and the last event in the outbox, if there are
+    /// events.
+    fn pending_events(&self) -> Result<Option<RangeInclusive<u64>>, Failure>;
 
     fn snapshot_at(&self, version: u32) -> AnySnapshot;
 
@@ -72,6 +79,14 @@ impl<S: StateMachine> AnyMachine for S {
 
     fn version_agreed(&mut self, version: u32) {
         StateMachine::version_agreed(self, version);
+    }
+
+    fn cluster_restored(&mut self, start: Index) {
+        StateMachine::cluster_restored(self, start);
+    }
+
+    fn pending_events(&self) -> Result<Option<RangeInclusive<u64>>, Failure> {
+        S::OUTBOX.map_or(Ok(None), |pending| pending(self))
     }
 
     fn snapshot_at(&self, version: u32) -> AnySnapshot {

@@ -14,6 +14,7 @@ pub(crate) mod late_entries;
 pub(crate) mod machine;
 pub(crate) mod point_in_time;
 mod responses;
+mod restore_point;
 pub(crate) mod sessions;
 pub(crate) mod skipped;
 mod snapshot_extension;
@@ -45,6 +46,7 @@ use crate::applier::keys::{KeyLimits, Keys};
 use crate::applier::late_entries::{LateEntries, LateRange};
 use crate::applier::machine::{AnyMachine, AnySnapshot};
 pub use crate::applier::point_in_time::PointInTime;
+use crate::applier::restore_point::RestorePoint;
 use crate::applier::sessions::{Limits, Lookup, Sessions};
 use crate::applier::skipped::Skipped;
 use crate::applier::snapshot_extension::Extension;
@@ -109,6 +111,12 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// The digest of the restored snapshot, if the initial members have to compare it. Otherwise
     /// zero.
     stored_digest: [u8; 16],
+    /// The cluster that wrote the restored snapshot, if that precedes this cluster's bootstrap.
+    restored_cluster: Option<ClusterId>,
+    /// The end of the restored history, until the bootstrap has moved the state to the new log.
+    restored_end: Option<ChangePosition>,
+    /// Set if a restore or a recovery has begun this cluster.
+    restore_point: Option<Box<RestorePoint>>,
     /// The position at which the state machine has failed.
     failed_at: Option<ChangePosition>,
     /// Why this program cannot apply an entry or restore a snapshot.
@@ -139,6 +147,9 @@ impl<S: StateMachine> AnyApplier<S> {
             origin: SharedOrigin::default(),
             machine_cluster: StateMachine::cluster_id(&machine),
             stored_digest: [0; 16],
+            restored_cluster: None,
+            restored_end: None,
+            restore_point: None,
             failed_at: None,
             incompatibility: None,
             cancellation: Cancellation::default(),
@@ -179,15 +190,19 @@ impl AnyApplier {
 
     /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state,
     /// the applied index moves to the snapshot of that state.
-    pub fn bootstrapped(&mut self, members: Membership) {
+    pub fn bootstrapped(&mut self, members: Membership) -> Result<(), Failure> {
         let initial = self.origin.get().and_then(|origin| origin.initial);
         if let Some(initial) = initial
             && !members.voters().is_empty()
         {
+            if let Some(end) = self.restored_end.take() {
+                self.begin_new_log(end, initial.index)?;
+            }
             self.applied = self.applied.max(initial.index);
         }
         self.membership = members;
         self.have_members_changed = true;
+        Ok(())
     }
 
     /// Takes the state digest that is due to be proposed, with the index of the entry that it
@@ -649,7 +664,9 @@ impl AnyApplier {
     ) -> Result<(), Failure> {
         let header = SnapshotHeader::read_from(from)?;
         self.check_supported(header.version, "the snapshot")?;
-        if is_own_cluster && let Some(origin) = header.origin {
+        if !is_own_cluster {
+            self.restored_cluster = header.cluster_id();
+        } else if let Some(origin) = header.origin {
             self.accept_origin(origin)?;
         }
         let extension = Extension::decode(&header, mark.index)?;
@@ -696,11 +713,13 @@ impl AnyApplier {
             skipped,
             commands_end,
             late,
+            restore_point,
         } = Extension::decode(header, mark.index)?;
         self.control = control;
         self.skipped = skipped;
         self.commands_end = commands_end;
         self.late = late;
+        self.restore_point = restore_point;
         if mark.generation == Generation::ZERO {
             // The members of a new cluster announce their own labels.
             if !header.is_first_of_cluster(mark.index) {

@@ -6,6 +6,7 @@ use quorate_consensus_api::{ChangePosition, Failure, Index, Wire};
 use crate::applier::command_gap::get_commands_end;
 use crate::applier::control::ControlState;
 use crate::applier::late_entries::LateEntries;
+use crate::applier::restore_point::RestorePoint;
 use crate::applier::skipped::Skipped;
 use crate::format::snapshot_header::SnapshotHeader;
 
@@ -15,6 +16,7 @@ pub(crate) struct Extension {
     pub(crate) skipped: Skipped,
     pub(crate) commands_end: ChangePosition,
     pub(crate) late: LateEntries,
+    pub(crate) restore_point: Option<Box<RestorePoint>>,
 }
 
 impl Extension {
@@ -34,6 +36,7 @@ impl Extension {
             skipped,
             commands_end: get_commands_end(&mut from, index),
             late: LateEntries::decode(&mut from, index, header.time),
+            restore_point: RestorePoint::decode(&mut from),
         })
     }
 }

@@ -35,8 +35,11 @@ impl<S: StateMachine> Applier<S> {
 
     /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state,
     /// the applied index moves to the snapshot of that state.
-    pub fn bootstrapped(&mut self, members: Membership) {
-        self.erased_mut().bootstrapped(members);
+    ///
+    /// # Errors
+    /// [`Failure`] if the state is restored, and its state machine fails or panics.
+    pub fn bootstrapped(&mut self, members: Membership) -> Result<(), Failure> {
+        self.erased_mut().bootstrapped(members)
     }
 
     /// Takes the state digest that is due to be proposed, with the index of the entry that it

@@ -12,6 +12,7 @@ use quorate_consensus_api::{Batch, LogSummary, MessageError, NodeId, Op, StartEr
 
 use crate::format::hard_state::{self, HardState};
 use crate::origin::continuation::ClusterContinuation;
+use crate::origin::restoration::Restoration;
 use crate::origin::{Origin, SharedOrigin};
 
 /// The origin of a node, and the state of its write to the log.
@@ -27,8 +28,16 @@ pub struct StoredOrigin {
 }
 
 impl StoredOrigin {
-    /// Removes the origin from the hard state of a recovered log, and returns it.
+    /// Removes the origin from the hard state of a recovered log, and returns it. Fails if the log
+    /// is [incomplete](is_incomplete).
     pub fn recover(summary: &mut LogSummary, node: NodeId) -> Result<Self, StartError> {
+        if is_incomplete(summary) {
+            let problem = "a restore into it has failed or was interrupted; repeat the restore";
+            return Err(StartError::Log {
+                node,
+                problem: problem.to_owned(),
+            });
+        }
         let cut_short = |_| StartError::Log {
             node,
             problem: "the cluster ID in its hard state is cut short".to_owned(),
@@ -96,6 +105,24 @@ impl ClusterContinuation {
     pub fn hard_state(&self) -> Bytes {
         hard_state::with_continuation(self)
     }
+}
+
+impl Restoration {
+    /// Returns the restoration of a log, unless the log has stored its origin.
+    pub(crate) fn in_log(summary: &LogSummary) -> Option<Self> {
+        hard_state::restoration(summary.hard_state.as_ref()?)
+    }
+
+    /// Returns the hard state of the new log.
+    pub fn hard_state(&self) -> Bytes {
+        hard_state::with_restoration(self)
+    }
+}
+
+/// Returns whether a restore, a recovery or a change of engine has begun to write this log, and has
+/// not completed it.
+pub fn is_incomplete(summary: &LogSummary) -> bool {
+    summary.hard_state.as_deref() == Some(hard_state::INCOMPLETE)
 }
 
 /// Returns whether `summary` records that its disk was rolled back.

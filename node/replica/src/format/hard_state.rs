@@ -20,6 +20,16 @@
 //!  8 bytes  ff "engine" 01
 //!           the continuation
 //! ```
+//!
+//! After a restore or a recovery, it has this hard state instead:
+//!
+//! ```text
+//!  8 bytes   ff "resume" 01
+//!  u64, u32  the first position that has not taken effect
+//!  u64       the lowest index at which the new log may begin
+//! ```
+//!
+//! While any of these logs is being written, its hard state is the 8 bytes ff "create" 01.
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::{Encoding, Optional, Rest};
@@ -27,6 +37,7 @@ use quorate_consensus_api::{MessageError, Wire};
 
 use crate::origin::Origin;
 use crate::origin::continuation::ClusterContinuation;
+use crate::origin::restoration::Restoration;
 
 /// Marks a hard state with an origin. No engine's hard state begins with these bytes.
 const ORIGIN_PREFIX: &[u8; 8] = b"\xfforigin\x01";
@@ -34,6 +45,10 @@ const ORIGIN_PREFIX: &[u8; 8] = b"\xfforigin\x01";
 const ROLLBACK_PREFIX: &[u8; 8] = b"\xffrolled\x01";
 /// Marks the hard state of a log that a change of engine has created.
 const CONTINUATION_PREFIX: &[u8; 8] = b"\xffengine\x01";
+/// Marks the hard state of a log that a restore or a recovery has created.
+const RESTORATION_PREFIX: &[u8; 8] = b"\xffresume\x01";
+/// The hard state of a log whose restore, recovery or change of engine is not complete.
+pub const INCOMPLETE: &[u8; 8] = b"\xffcreate\x01";
 
 /// The parts of the hard state in a node's log.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -49,6 +64,10 @@ impl HardState {
     pub(crate) fn decode(mut state: Bytes) -> Result<Self, MessageError> {
         if state.starts_with(CONTINUATION_PREFIX) {
             ClusterContinuation::take(&mut state.slice(CONTINUATION_PREFIX.len()..))?;
+            return Ok(Self::default());
+        }
+        if state.starts_with(RESTORATION_PREFIX) {
+            Restoration::take(&mut state.slice(RESTORATION_PREFIX.len()..))?;
             return Ok(Self::default());
         }
         if is_rolled_back(&state) {
@@ -93,6 +112,19 @@ pub(crate) fn continuation(state: &Bytes) -> Option<ClusterContinuation> {
     ClusterContinuation::take(&mut state.slice_ref(fields)).ok()
 }
 
+/// Returns the hard state that holds `restoration`.
+pub(crate) fn with_restoration(restoration: &Restoration) -> Bytes {
+    let mut out = BytesMut::from(&RESTORATION_PREFIX[..]);
+    restoration.put(&mut out);
+    out.freeze()
+}
+
+/// Returns the restoration in `state`, if it holds one.
+pub(crate) fn restoration(state: &Bytes) -> Option<Restoration> {
+    let fields = state.strip_prefix(RESTORATION_PREFIX)?;
+    Restoration::take(&mut state.slice_ref(fields)).ok()
+}
+
 /// Returns the hard state of a disk that was rolled back.
 pub(crate) fn rolled_back(origin: Option<&Origin>) -> Bytes {
     let mut state = ROLLBACK_PREFIX.to_vec();
@@ -114,7 +146,7 @@ pub(crate) fn is_from_engine(state: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use quorate_consensus_api::{ClusterId, Index};
+    use quorate_consensus_api::{ChangePosition, ClusterId, Index, LogTime};
 
     use super::*;
 
@@ -133,6 +165,24 @@ mod tests {
         assert_eq!(continuation(&state), Some(written));
         assert_eq!(HardState::decode(state.clone()), Ok(HardState::default()));
         for len in CONTINUATION_PREFIX.len()..state.len() {
+            assert!(HardState::decode(state.slice(..len)).is_err(), "{len}");
+        }
+    }
+
+    #[test]
+    fn restoration_matches_documented_bytes_and_rejects_truncation() {
+        let written = Restoration::new(ChangePosition::after_entry(Index(4)).next(), LogTime(2));
+        let state = with_restoration(&written);
+        let fields = [
+            &b"\xffresume\x01"[..],
+            &5_u64.to_le_bytes(),
+            &1_u32.to_le_bytes(),
+            &2000_u64.to_le_bytes(),
+        ];
+        assert_eq!(state, fields.concat());
+        assert_eq!(restoration(&state), Some(written));
+        assert_eq!(HardState::decode(state.clone()), Ok(HardState::default()));
+        for len in RESTORATION_PREFIX.len()..state.len() {
             assert!(HardState::decode(state.slice(..len)).is_err(), "{len}");
         }
     }

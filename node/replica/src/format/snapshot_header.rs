@@ -5,8 +5,8 @@
 //!  0  u64  format
 //!  8  u64  log time
 //! 16  u32  length, then the agreed version and the cluster's origin, if any; only in formats 3 and 4
-//!          after an origin: the state of timers and labels, the skipped commands, and the position after the last command,
-//!          as far as the writer knew them
+//!          after an origin: the state of timers and labels, the skipped commands, the position after the last command,
+//!          the late entries, and the restore point, as far as the writer knew them
 //! ```
 
 use std::io::{self, Read, Write};

@@ -19,11 +19,14 @@ pub use crate::apply::committed_entries::AppliedEntries;
 pub use crate::cluster_version::keys_not_agreed;
 pub use crate::config::FRAME_OVERHEAD_BYTES;
 pub use crate::context::Activity;
-pub use crate::context::stored_origin::{StoredOrigin, is_rolled_back, outline_of_engine};
+pub use crate::context::stored_origin::{
+    StoredOrigin, is_incomplete, is_rolled_back, outline_of_engine,
+};
 pub use crate::context::warnings::SNAPSHOT_FAILED;
 pub use crate::context::warnings::Warnings;
 pub use crate::control_entry::{Announcement, PendingTimer};
 pub use crate::format::agreement::is_agreement;
+pub use crate::format::hard_state::INCOMPLETE as INCOMPLETE_HARD_STATE;
 pub use crate::format::request_header::{KeyHeader, RequestHeader};
 pub use crate::format::reserved_sessions::{InternalRequest, NOOP_SESSION, TIMER_SESSION};
 pub use crate::format::snapshot_header::SnapshotHeader;
@@ -38,6 +41,7 @@ pub use crate::message::admin_request::without_stores;
 pub use crate::origin::SharedOrigin;
 pub use crate::origin::continuation::ClusterContinuation;
 pub use crate::origin::initial_state::Digesting;
+pub use crate::origin::restoration::Restoration;
 pub use crate::panics::{caught, message as panic_message};
 pub use crate::reply::{AnyReply, AnyResponse, KeyedReply, ReplySink};
 pub use crate::requests::proposals::APPLY_BEHIND;

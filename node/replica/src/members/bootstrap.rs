@@ -39,6 +39,7 @@ use crate::message::peer_message::{PeerMessage, StoreVerdict};
 use crate::origin::Origin;
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::initial_state::InitialState;
+use crate::origin::restoration::Restoration;
 
 /// The state of an initial member that does not know the stores of all other initial members yet.
 #[derive(Debug)]
@@ -53,6 +54,8 @@ pub(crate) struct Bootstrap<O> {
     pub(super) lineage: Option<Lineage>,
     /// The cluster that this log continues after a change of engine.
     pub(crate) continuation: Option<ClusterContinuation>,
+    /// Set if a restore or a recovery has created this log.
+    pub(super) restoration: Option<Restoration>,
     /// The other initial members that have responded to this store.
     responded: BTreeMap<NodeId, Response>,
     /// Whether all other initial members have responded with the same state.
@@ -97,6 +100,7 @@ impl<O: Clone> Bootstrap<O> {
         setup: &Setup<O>,
         summary: &LogSummary,
         snapshot: Option<&SnapshotMark>,
+        restoration: Option<Restoration>,
     ) -> Option<Self> {
         let first_mark = summary.snapshot.clone().unwrap_or_else(|| SnapshotMark {
             membership: setup.founders.clone(),
@@ -127,6 +131,7 @@ impl<O: Clone> Bootstrap<O> {
             state,
             lineage: None,
             continuation: None,
+            restoration,
             responded: BTreeMap::new(),
             is_ready: false,
             saving: None,
@@ -467,7 +472,7 @@ impl<O: Clone> Members<O> {
             is_restored
                 && origin
                     .initial
-                    .is_none_or(|initial| !initial.matches(&bootstrap.state))
+                    .is_none_or(|initial| !bootstrap.has_state(&initial))
         };
         let foreign = hello.origin.filter(is_foreign);
         match verdict {

@@ -12,6 +12,7 @@ use crate::members::steady::WatchedMembers;
 use crate::message::hello::Hello;
 use crate::message::peer_message::StoreVerdict;
 use crate::origin::initial_state::InitialState;
+use crate::origin::restoration::Restoration;
 
 /// The next step of a bootstrap that has decided on its members.
 #[derive(Debug)]
@@ -35,7 +36,15 @@ impl<O: Clone> WatchedMembers<O> {
         if let Some(bootstrap) = &mut self.bootstrap {
             let continued = bootstrap.continuation.map(|it| it.initial_state());
             bootstrap.state = continued.or(state).unwrap_or(bootstrap.state);
+            if let Some(restoration) = bootstrap.restoration {
+                bootstrap.state = bootstrap.state.moved_to(restoration.start);
+            }
         }
+    }
+
+    /// Returns the restoration of this log, during its bootstrap.
+    pub(crate) fn restoration(&self) -> Option<Restoration> {
+        self.bootstrap.as_ref()?.restoration
     }
 
     /// Continues the bootstrap, if one is in progress. The node can vote only after the initial

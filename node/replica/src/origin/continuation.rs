@@ -4,9 +4,11 @@
 //! the bootstrap ends.
 
 use quorate_consensus_api::{ClusterId, Index, wire};
+use sha2::{Digest, Sha256};
 
-use crate::origin::Origin;
+use crate::format::snapshot_header::SnapshotHeader;
 use crate::origin::initial_state::InitialState;
+use crate::origin::{Origin, truncated};
 
 /// The ID that a cluster keeps through a change of engine, and the history that it continues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +31,23 @@ wire!(ClusterContinuation {
 });
 
 impl ClusterContinuation {
+    /// Returns the continuation of the cluster that wrote the snapshot of entry `last`. A cluster
+    /// has only one state at that index, so all its members get the same fingerprint.
+    pub fn of_snapshot(header: &SnapshotHeader, last: Index) -> Self {
+        let id = header.cluster_id();
+        let fingerprint = truncated(
+            Sha256::new_with_prefix(id.map_or_default(|id| id.0))
+                .chain_update(last.0.to_le_bytes())
+                .chain_update(header.time.0.to_le_bytes()),
+        );
+        Self {
+            id: id.unwrap_or(ClusterId(fingerprint)),
+            last,
+            fingerprint,
+            tail_digest: [0; 16],
+        }
+    }
+
     /// Returns the origin of the cluster on the new engine.
     pub(crate) const fn origin(&self) -> Origin {
         Origin {

@@ -43,6 +43,22 @@ impl InitialState {
         self.content == self.stored && self.stored != NO_DIGEST
     }
 
+    /// Returns this restored state at the index `start` of the new log. The digests cover the old
+    /// index, so that only restores of the same position match.
+    pub(crate) fn moved_to(self, start: Index) -> Self {
+        let with_index = |digest| match digest {
+            NO_DIGEST => NO_DIGEST,
+            _ => {
+                truncated(Sha256::new_with_prefix(self.index.0.to_le_bytes()).chain_update(digest))
+            }
+        };
+        Self {
+            index: self.index.skip_issued(start),
+            content: with_index(self.content),
+            stored: with_index(self.stored),
+        }
+    }
+
     /// Returns whether both describe the same state at the same index.
     pub(crate) fn matches(&self, other: &Self) -> bool {
         let is_same_snapshot = self.stored == other.stored && self.stored != NO_DIGEST;

@@ -34,6 +34,7 @@ use crate::members::steady::WatchedMembers;
 use crate::members::unsupported_peers::UnsupportedPeers;
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::initial_state::InitialState;
+use crate::origin::restoration::Restoration;
 use crate::replica::{Buffers, Replica};
 use crate::requests::Requests;
 use crate::requests::stage::StageObserver;
@@ -102,11 +103,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return Err(rollback_error(node));
         }
         let continuation = ClusterContinuation::in_log(&summary);
+        let restoration = Restoration::in_log(&summary);
         let origin = StoredOrigin::recover(&mut summary, node)?;
         begin_after_snapshot(&mut summary, snapshot.as_ref(), &mut effects);
         let snapshot = snapshot.map(|mark| with_logged_stores(mark, &summary));
         // A log that has a cluster ID has completed its bootstrap.
-        let bootstrap = Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref());
+        let bootstrap = Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref(), restoration);
         let mut bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
         continue_cluster(continuation, bootstrap.as_deref_mut(), &origin);
         check_restored_members(node, bootstrap.as_deref(), &initial_members)?;
@@ -115,9 +117,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             None => write_initial_members(&mut summary, &initial_members, &mut effects),
         }
         warn_of_other_members(&summary, &initial_members, &mut warnings);
-        if let Some(warning) = config.placement_warning(E::CAPABILITIES.leadership_transfer) {
-            warnings.push(warning.to_owned());
-        }
+        let placement_warning = config.placement_warning(E::CAPABILITIES.leadership_transfer);
+        warnings.extend(placement_warning.map(str::to_owned));
         let SnapshotIndexes { logged, restored } =
             check_snapshot(node, &summary, snapshot.as_ref())?;
         let engine = E::recover(setup, &summary)?;
@@ -256,6 +257,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.members.bootstrap_with(Some(applier.restored_state()));
             } else {
                 self.members.bootstrap_with(initial);
+            }
+            if let Some(restoration) = self.members.restoration() {
+                applier.await_start(restoration.end);
             }
             self.continue_bootstrap();
         } else if keeps_snapshots && initial.is_none_or(|state| state.index > Index::ZERO) {

@@ -1,10 +1,9 @@
 //! [`ServiceSignature`]: tells whether a program can read the backups of a service.
 
-use std::any::type_name;
-
-use quorate_consensus_api::{Payload, StateMachine};
+use quorate_consensus_api::StateMachine;
 use quorate_serde_check::{PayloadSchema, Reads};
 
+use crate::handle::shared::ServiceType;
 use crate::recovery::backup::BackupError;
 
 /// The name of a service, with the schema of its commands.
@@ -14,16 +13,21 @@ use crate::recovery::backup::BackupError;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServiceSignature {
     /// Only for messages, because the type of the state machine may be renamed.
-    pub(super) name: String,
-    pub(super) commands: PayloadSchema,
+    pub(crate) name: String,
+    pub(crate) commands: PayloadSchema,
 }
 
 impl ServiceSignature {
     /// Returns the signature of the state machine `S`.
     pub fn of<S: StateMachine>() -> Self {
+        Self::of_type(&ServiceType::of::<S>())
+    }
+
+    /// Returns the signature of a state machine whose type is erased.
+    pub(crate) fn of_type(service: &ServiceType) -> Self {
         Self {
-            name: type_name::<S>().to_owned(),
-            commands: S::Command::schema(),
+            name: service.name.to_owned(),
+            commands: (service.command_schema)(),
         }
     }
 

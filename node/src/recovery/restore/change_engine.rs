@@ -1,11 +1,15 @@
 //! [`change_engine`]: migrates a stopped cluster to another engine through a snapshot.
 
+use std::sync::Arc;
+
 use quorate_consensus_api::{
-    ClusterName, Engine, Index, LogStorage, Membership, NodeId, SnapshotMark, StartError,
+    ChangePosition, ClusterName, Engine, Index, LogStorage, Membership, NodeId, SnapshotMark,
+    SnapshotReader, StartError,
 };
+use quorate_replica::internal::{ClusterContinuation, SnapshotHeader};
 
 use crate::recovery::history::base::read_snapshot;
-use crate::recovery::restore::new_log::{NewLog, cluster_name, identity};
+use crate::recovery::restore::new_log::{NewLog, SourceEnd, cluster_name, identity};
 use crate::recovery::restore::snapshot_copy::copy_snapshot;
 use crate::start_checks::{is_checkpoint, refuse};
 use crate::worker::block_on::{block_on, run_on_thread};
@@ -19,7 +23,7 @@ use crate::worker::fallback_runtime::FallbackRuntime;
 ///
 /// **Entries after that snapshot are lost.** So stop the clients, and then call `read_barrier` and
 /// `take_snapshot` on one node. All members of the new cluster must start from that snapshot. The
-/// members, the sessions, log time and the log indexes carry over.
+/// cluster ID, the members, the sessions, log time and the log indexes carry over.
 ///
 /// This function is for a custom engine or storage. For data directories, use the command
 /// `quorate change-engine` or `quorate::offline::change_member_engine`, which lose no write.
@@ -68,16 +72,23 @@ fn copy<Old: Engine, New: Engine>(
             "a membership change is in progress; let it end first",
         )
     })?;
+    let snapshot = Arc::<dyn SnapshotReader>::from(snapshot);
+    let header = SnapshotHeader::read_from(&mut read_snapshot(snapshot.clone(), 0));
+    let header = header.map_err(|failure| refuse(old_node, &failure.0))?;
+    let index = snapshot.mark().index;
     let new_log = NewLog {
         cluster,
         node,
         engine: New::NAME,
         membership,
-        continuation: None,
+        continuation: Some(ClusterContinuation::of_snapshot(&header, index)),
     };
-    let index = snapshot.mark().index;
-    let mut state = read_snapshot(snapshot.into(), 0);
-    copy_snapshot(&mut state, index, &new_log, new, None)
+    let end = SourceEnd {
+        position: ChangePosition::after_entry(index),
+        time: header.time,
+    };
+    let mut state = read_snapshot(snapshot, 0);
+    copy_snapshot(&mut state, (index, end), &new_log, new, None)
         .map_err(|error| error.into_start_error(node))?;
     Ok(index)
 }

@@ -6,6 +6,9 @@
 //! them and replaces the file atomically. From then on the log is the same as after a recovery with
 //! the state machine, and no other part of the node sees this format. `storage-file/FORMAT.md`
 //! specifies it.
+//!
+//! That program cannot check the service of a backup either. So the file begins with the service's
+//! signature. A backup without later entries follows it unchanged, and the node only copies it.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -17,14 +20,18 @@ use quorate_consensus_api::{
     SnapshotReader, SnapshotStorage, StartError, record,
 };
 use quorate_replica::internal::ClusterContinuation;
+use quorate_serde_check::PayloadSchema;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 
+use crate::handle::shared::ServiceType;
+use crate::recovery::backup::signature::ServiceSignature;
 use crate::recovery::history::base::{BaseSnapshot, read_snapshot};
 use crate::recovery::history::{Base, HistoryError};
 use crate::recovery::restore::replay::{End, Replay};
 use crate::start_checks::refuse;
 use crate::starting_machine::StartingMachine;
-use crate::worker::block_on::ReadSnapshot;
+use crate::worker::block_on::{ReadSnapshot, WriteSnapshot, block_on};
 use crate::worker::fallback_runtime::FallbackRuntime;
 
 /// Takes the place of a snapshot's format number, so that releases without deferred replays refuse
@@ -33,6 +40,8 @@ const MAGIC: &[u8; 8] = b"QRMREPL\n";
 /// The magic of a replay that ends at a position. Releases that know only [`MAGIC`] would accept a
 /// database that has passed the position.
 const MAGIC_UNTIL: &[u8; 8] = b"QRMUNTL\n";
+/// The magic of a file that begins with the signature of a service.
+const MAGIC_SERVICE: &[u8; 8] = b"QRMSERV\n";
 
 /// The description of the survivor, which precedes its snapshot and its entries.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -85,9 +94,7 @@ impl Header {
     }
 
     fn read_from(from: &mut dyn Read) -> io::Result<Self> {
-        let mut magic = [0; MAGIC.len()];
-        from.read_exact(&mut magic)?;
-        let until = if magic == *MAGIC_UNTIL {
+        let until = if read_magic(from)? == *MAGIC_UNTIL {
             let mut field = read_field(from)?;
             Some(ChangePosition {
                 index: Index(field.try_get_u64_le()?),
@@ -122,6 +129,32 @@ impl Header {
             until,
         })
     }
+}
+
+/// Writes the signature of the service that took the backup.
+pub(super) fn write_service(service: &ServiceSignature, out: &mut dyn Write) -> io::Result<()> {
+    out.write_all(MAGIC_SERVICE)?;
+    write_field(service.name.as_bytes(), out)?;
+    write_field(&service.commands.encode(), out)
+}
+
+/// Returns the signature at the start of `deferred`, if there is one, and the offset of the rest.
+fn read_service(deferred: &Arc<dyn SnapshotReader>) -> io::Result<(Option<ServiceSignature>, u64)> {
+    let mut from = read_snapshot(deferred.clone(), 0).take(deferred.len());
+    if read_magic(&mut from)? != *MAGIC_SERVICE {
+        return Ok((None, 0));
+    }
+    let service = ServiceSignature {
+        name: String::from_utf8_lossy(&read_field(&mut from)?).into_owned(),
+        commands: PayloadSchema::decode(&read_field(&mut from)?),
+    };
+    Ok((Some(service), deferred.len() - from.limit()))
+}
+
+fn read_magic(from: &mut dyn Read) -> io::Result<[u8; 8]> {
+    let mut magic = [0; MAGIC.len()];
+    from.read_exact(&mut magic)?;
+    Ok(magic)
 }
 
 pub(super) fn write_entries(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
@@ -171,12 +204,9 @@ pub(super) fn mark_of(last: Index) -> SnapshotMark {
 
 /// Returns whether `snapshot` is a deferred replay. Blocks.
 pub(crate) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRuntime) -> bool {
-    let mut magic = [0; MAGIC.len()];
     *snapshot.mark() == mark_of(snapshot.mark().index)
-        && ReadSnapshot::new(snapshot, fallback)
-            .read_exact(&mut magic)
-            .is_ok()
-        && [MAGIC, MAGIC_UNTIL].contains(&&magic)
+        && read_magic(&mut ReadSnapshot::new(snapshot, fallback))
+            .is_ok_and(|magic| [MAGIC, MAGIC_UNTIL, MAGIC_SERVICE].contains(&&magic))
 }
 
 /// A state machine with the survivor's state, and the snapshot of that state.
@@ -185,7 +215,7 @@ type Completed = (Box<dyn StartingMachine>, Box<dyn SnapshotReader>);
 /// Replays `deferred` into `machine`, and replaces it with a snapshot that has the members of
 /// `mark`. After a change of engine, the snapshot belongs to `continuation`. Blocks.
 pub(crate) fn complete(
-    machine: Box<dyn StartingMachine>,
+    (machine, service): (Box<dyn StartingMachine>, &ServiceType),
     deferred: Box<dyn SnapshotReader>,
     snapshots: &dyn SnapshotStorage,
     mark: &SnapshotMark,
@@ -195,14 +225,31 @@ pub(crate) fn complete(
 ) -> Result<Completed, StartError> {
     tracing::info!(
         last = mark.index.0,
-        "completing the recovery: applying the entries of the survivor"
+        "completing the restore or the recovery"
     );
     // A state machine may block in `apply`, which is not allowed on a thread of the runtime.
     let on_thread = || {
         let runtime = Handle::current();
         let work = move || {
             let _guard = runtime.enter();
-            replay(machine, deferred, snapshots, mark, continuation, node)
+            let deferred = Arc::<dyn SnapshotReader>::from(deferred);
+            let (writer, offset) = read_service(&deferred).map_err(unreadable)?;
+            if let Some(writer) = writer {
+                ServiceSignature::of_type(service).check_reads(&writer)?;
+            }
+            let magic = read_magic(&mut read_snapshot(deferred.clone(), offset));
+            if [MAGIC, MAGIC_UNTIL].contains(&&magic.map_err(unreadable)?) {
+                return replay(
+                    machine,
+                    (deferred, offset),
+                    snapshots,
+                    mark,
+                    continuation,
+                    node,
+                );
+            }
+            write_snapshot(&mut read_snapshot(deferred, offset), snapshots, mark)?;
+            Ok((machine, mark.clone()))
         };
         thread::scope(|scope| {
             thread::Builder::new()
@@ -234,15 +281,13 @@ pub(crate) fn complete(
 /// first snapshot.
 fn replay(
     machine: Box<dyn StartingMachine>,
-    deferred: Box<dyn SnapshotReader>,
+    (deferred, offset): (Arc<dyn SnapshotReader>, u64),
     snapshots: &dyn SnapshotStorage,
     first: &SnapshotMark,
     continuation: Option<ClusterContinuation>,
     node: NodeId,
 ) -> Result<(Box<dyn StartingMachine>, SnapshotMark), HistoryError> {
-    let unreadable = |error: io::Error| HistoryError::Source(format!("its snapshot: {error}"));
-    let deferred = Arc::<dyn SnapshotReader>::from(deferred);
-    let mut from = read_snapshot(deferred.clone(), 0).take(deferred.len());
+    let mut from = read_snapshot(deferred.clone(), offset).take(deferred.len() - offset);
     let header = Header::read_from(&mut from).map_err(unreadable)?;
     let snapshot_offset = deferred.len() - from.limit();
     let snapshot_len = header.snapshot.as_ref().map_or(0, |(_, len)| *len);
@@ -277,6 +322,23 @@ fn replay(
     }
     let saved = replay.save(snapshots, first)?;
     Ok((opened.close(), saved))
+}
+
+/// Saves the bytes of a backup's state as the snapshot `mark`.
+fn write_snapshot(
+    from: &mut dyn Read,
+    snapshots: &dyn SnapshotStorage,
+    mark: &SnapshotMark,
+) -> Result<(), HistoryError> {
+    let (_owner, owned) = watch::channel(());
+    let mut copy = WriteSnapshot::new(block_on(snapshots.begin(mark))?, owned);
+    io::copy(from, &mut copy).map_err(unreadable)?;
+    Ok(copy.finish()?)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]
+fn unreadable(error: io::Error) -> HistoryError {
+    HistoryError::Source(format!("its snapshot: {error}"))
 }
 
 #[cfg(test)]

@@ -2,13 +2,18 @@
 
 use std::future::poll_fn;
 
+use bytes::Bytes;
 use quorate_consensus_api::{
-    Batch, ClusterName, EngineName, Generation, Identity, Incarnation, Index, LogStorage,
-    LogSummary, Membership, NodeId, Op, SnapshotMark, StartError, StoreId, WriteSeq,
+    Batch, ChangePosition, Clock, ClusterName, EngineName, Generation, Identity, Incarnation,
+    Index, LogStorage, LogSummary, LogTime, Membership, NodeId, Op, SnapshotMark, StartError,
+    StoreId, WriteSeq,
 };
-use quorate_replica::internal::ClusterContinuation;
+use quorate_replica::internal::{
+    ClusterContinuation, INCOMPLETE_HARD_STATE, Restoration, is_incomplete,
+};
 
 use crate::start_checks::{check_members, refuse};
+use crate::system_clock::SystemClock;
 use crate::worker::block_on::block_on;
 
 /// The name and the initial members of a new cluster.
@@ -60,18 +65,22 @@ impl NewLog {
         Err(refuse(self.node, problem.to_owned()))
     }
 
-    /// Attaches `log`, and fails unless it is empty. Blocks.
+    /// Attaches `log`, and marks it as incomplete, so that no node starts on it. Fails unless it is
+    /// empty, or has only that mark. Blocks.
     pub(super) fn attach(&self, log: &mut impl LogStorage) -> Result<(), StartError> {
-        let recovered = log.attach(&identity(&self.cluster, self.node, self.engine))?;
-        // An interrupted attempt may have left a snapshot without a log. The node would start from
-        // that snapshot.
-        if recovered.outline == LogSummary::default()
-            && block_on(log.snapshots().latest())?.is_none()
-        {
-            return Ok(());
+        let mut summary = log
+            .attach(&identity(&self.cluster, self.node, self.engine))?
+            .outline;
+        if is_incomplete(&summary) {
+            summary.hard_state = None;
         }
-        let problem = "it is not empty; choose an empty directory";
-        Err(refuse(self.node, problem.to_owned()))
+        // An interrupted attempt may have left the snapshot of another source.
+        if summary != LogSummary::default() || block_on(log.snapshots().latest())?.is_some() {
+            let problem = "it is not empty; choose an empty directory";
+            return Err(refuse(self.node, problem.to_owned()));
+        }
+        let mark = Op::HardState(Bytes::from_static(INCOMPLETE_HARD_STATE));
+        write(log, WriteSeq(1), [mark].into_iter().collect())
     }
 
     /// Returns the mark of the new cluster's first snapshot, which ends at `index`.
@@ -84,19 +93,48 @@ impl NewLog {
         }
     }
 
-    /// Makes the attached `log` follow the snapshot that ends at `index`. Blocks.
-    pub(super) fn begin(&self, log: &mut impl LogStorage, index: Index) -> Result<(), StartError> {
+    /// Makes the attached `log` follow the snapshot that ends at `index`, and removes the mark of
+    /// an incomplete log. Blocks.
+    pub(super) fn begin(
+        &self,
+        log: &mut impl LogStorage,
+        index: Index,
+        source: SourceEnd,
+    ) -> Result<(), StartError> {
         let mark = self.first_mark(index);
         let compaction = Op::Compact {
             upto: index,
             generation: mark.generation,
         };
-        let hard_state = self.continuation.map(|it| Op::HardState(it.hard_state()));
-        let ops = [Op::SnapshotMark(mark), compaction].into_iter();
-        log.submit(WriteSeq(1), ops.chain(hard_state).collect::<Batch>())?;
-        while block_on(poll_fn(|cx| log.poll_durable(cx)))? < WriteSeq(1) {}
-        Ok(())
+        let hard_state = match self.continuation {
+            Some(continuation) => continuation.hard_state(),
+            // The clock of a new machine may not be set yet.
+            None => Restoration::new(source.position, SystemClock::new().wall().max(source.time))
+                .hard_state(),
+        };
+        let ops = [
+            Op::SnapshotMark(mark),
+            compaction,
+            Op::HardState(hard_state),
+        ];
+        write(log, WriteSeq(2), ops.into_iter().collect())
     }
+}
+
+/// The end of the history from which a [`NewLog`] is written.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SourceEnd {
+    /// The first position that does not take effect.
+    pub(super) position: ChangePosition,
+    /// A log time that the history has reached.
+    pub(super) time: LogTime,
+}
+
+/// Writes `batch`, and waits until it is durable. Blocks.
+fn write(log: &mut impl LogStorage, seq: WriteSeq, batch: Batch) -> Result<(), StartError> {
+    log.submit(seq, batch)?;
+    while block_on(poll_fn(|cx| log.poll_durable(cx)))? < seq {}
+    Ok(())
 }
 
 /// Returns the identity of a node whose log is not open yet.

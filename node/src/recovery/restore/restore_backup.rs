@@ -17,12 +17,13 @@ use crate::worker::block_on::run_on_thread;
 /// and the others are added later. `machine` must be in its initial state, and is returned with the
 /// state of the backup.
 ///
-/// The new cluster may run another engine than the old cluster. The client sessions, log time and
-/// the log indexes carry over. The old members and their addresses do not, so the old cluster may
+/// The new cluster may run another engine than the old cluster. The client sessions and log time
+/// carry over, and the log begins above every index of the old cluster. The old members and their addresses do not carry over, so the old cluster may
 /// keep running.
 ///
-/// The log stays empty until the whole backup has been read and verified, and `machine` has
-/// restored it. Dropping the future before that also leaves the log empty.
+/// The log is marked as incomplete until the whole backup has been read and verified, and `machine`
+/// has restored it. After a failure, or if the future is dropped, no node starts on the log until
+/// you have repeated the call.
 ///
 /// ```no_run
 /// # use quorate_consensus_api::{Engine, LogStorage, NodeId, StateMachine};

@@ -5,7 +5,7 @@ use std::any::type_name;
 use std::io::{self, Write};
 
 use quorate_consensus_api::{ChangePosition, Failure, Index, LogStorage, StateMachine};
-use quorate_replica::internal::{AnyApplier, ClusterVersionInternals};
+use quorate_replica::internal::ClusterVersionInternals;
 use quorate_replica::{Applier, ClusterVersion};
 use tokio::sync::watch;
 
@@ -15,9 +15,9 @@ use crate::recovery::history::reach::Reach;
 use crate::recovery::history::{Base, History, HistoryError, Until, entries_until};
 use crate::recovery::restore::deferred_replay;
 use crate::recovery::restore::deferred_replay::Header;
-use crate::recovery::restore::new_log::NewLog;
+use crate::recovery::restore::new_log::{NewLog, SourceEnd};
 use crate::recovery::restore::replay::{End, Replay};
-use crate::recovery::restore::snapshot_copy::copy_snapshot;
+use crate::recovery::restore::snapshot_copy::{self, copy_snapshot};
 use crate::start_checks::refuse;
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
@@ -84,12 +84,13 @@ impl<H: History> Restore<H> {
             return self.restore_backup(&backup, log, machine);
         }
         let until = self.until();
+        let end = self.source_end();
         self.new.attach(&mut log)?;
         let mut applier = Applier::open(machine, self.base.membership().clone())?;
         let mut replay = Replay::new(applier.erased_mut(), self.base, self.end, self.new.node)?;
         replay.apply(entries_until(self.history, replay.applied(), until))?;
         let mark = replay.save(&*log.snapshots(), &self.new.first_mark(self.end.last()))?;
-        self.new.begin(&mut log, mark.index)?;
+        self.new.begin(&mut log, mark.index, end)?;
         Ok(applier.into_machine())
     }
 
@@ -117,7 +118,9 @@ impl<H: History> Restore<H> {
             let supported = ClusterVersion::with_machine(applier.machine().machine_version());
             let checked = supported.check(backup.version, "the backup");
             checked.map_err(Failure::from)?;
-            self.copy_base(log, Some(applier.erased_mut()))?;
+            let end = (self.end.last(), self.source_end());
+            let mut state = self.base.into_bytes();
+            copy_snapshot(&mut state, end, &self.new, log, Some(applier.erased_mut()))?;
             Ok(applier.into_machine())
         };
         restore().map_err(|error| match error {
@@ -130,24 +133,12 @@ impl<H: History> Restore<H> {
         })
     }
 
-    fn copy_base(
-        self,
-        log: impl LogStorage,
-        applier: Option<&mut AnyApplier>,
-    ) -> Result<(), HistoryError> {
-        let mut state = self.base.into_bytes();
-        copy_snapshot(&mut state, self.end.last(), &self.new, log, applier)
-    }
-
     /// Initializes the empty `log` with the base and the entries, which the node applies at its
     /// first start.
     ///
     /// # Errors
     /// [`HistoryError`] if `log` is not empty, or if reading or writing fails.
     pub fn defer(mut self, mut log: impl LogStorage) -> Result<(), HistoryError> {
-        if self.unchanged_backup().is_some() {
-            return self.copy_base(log, None);
-        }
         let last = self.end.last();
         self.new.attach(&mut log)?;
         let (_owner, owned) = watch::channel(());
@@ -156,7 +147,7 @@ impl<H: History> Restore<H> {
         self.copy_to(&mut copy)?;
         // The log comes first: a node refuses a log without its snapshot, but would start from a
         // snapshot without a log.
-        self.new.begin(&mut log, last)?;
+        self.new.begin(&mut log, last, self.source_end())?;
         Ok(copy.finish()?)
     }
 
@@ -165,11 +156,15 @@ impl<H: History> Restore<H> {
         let node = self.new.node;
         let not_copied = |error: io::Error| refuse(node, format!("it cannot be copied: {error}"));
         let until = self.until();
-        Header::of(&self.base, self.end)
-            .write_to(out)
-            .map_err(not_copied)?;
+        if let Some(backup) = &self.base.backup {
+            deferred_replay::write_service(&backup.service, out).map_err(not_copied)?;
+        }
+        if self.unchanged_backup().is_none() {
+            let header = Header::of(&self.base, self.end);
+            header.write_to(out).map_err(not_copied)?;
+        }
         if let Some(snapshot) = &mut self.base.snapshot {
-            io::copy(&mut snapshot.bytes, out).map_err(not_copied)?;
+            io::copy(&mut snapshot.bytes, out).map_err(snapshot_copy::cause)?;
         }
         for entries in entries_until(&mut self.history, self.base.index(), until) {
             deferred_replay::write_entries(&entries?, out).map_err(not_copied)?;
@@ -178,9 +173,17 @@ impl<H: History> Restore<H> {
     }
 
     const fn until(&self) -> Until {
-        Until::Position(match self.end {
+        Until::Position(self.source_end().position)
+    }
+
+    const fn source_end(&self) -> SourceEnd {
+        let position = match self.end {
             End::OfLog(last) => ChangePosition::after_entry(last),
             End::Before(position) => position,
-        })
+        };
+        SourceEnd {
+            position,
+            time: self.base.time(),
+        }
     }
 }

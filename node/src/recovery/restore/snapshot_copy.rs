@@ -11,14 +11,14 @@ use tokio::sync::watch;
 
 use crate::recovery::backup::BackupError;
 use crate::recovery::history::HistoryError;
-use crate::recovery::restore::new_log::NewLog;
+use crate::recovery::restore::new_log::{NewLog, SourceEnd};
 use crate::worker::block_on::{WriteSnapshot, block_on};
 
 /// Initializes the empty `log` with the snapshot `from`, which ends at `index`. Meanwhile restores
-/// it into `applier`. The log stays empty unless all of that succeeds. Blocks.
+/// it into `applier`. The log stays incomplete unless all of that succeeds. Blocks.
 pub(super) fn copy_snapshot(
     from: &mut dyn Read,
-    index: Index,
+    (index, end): (Index, SourceEnd),
     new: &NewLog,
     mut log: impl LogStorage,
     applier: Option<&mut AnyApplier>,
@@ -38,7 +38,7 @@ pub(super) fn copy_snapshot(
     copying.failed.map_or(Ok(()), Err)?;
     drained?;
     copying.to.finish()?;
-    Ok(new.begin(&mut log, index)?)
+    Ok(new.begin(&mut log, index, end)?)
 }
 
 /// A reader that also writes its bytes to a snapshot.
@@ -58,7 +58,7 @@ impl Read for CopyingReader<'_> {
 }
 
 /// Returns the typed error that a reader or a writer has wrapped in `error`.
-fn cause(error: io::Error) -> HistoryError {
+pub(super) fn cause(error: io::Error) -> HistoryError {
     match error.downcast::<BackupError>() {
         Ok(error) => error.into(),
         Err(error) => match error.downcast::<StorageError>() {

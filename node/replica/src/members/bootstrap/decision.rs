@@ -11,6 +11,7 @@ use quorate_mutation::mutated;
 use crate::members::bootstrap::Bootstrap;
 use crate::message::hello::Hello;
 use crate::origin::Origin;
+use crate::origin::initial_state::InitialState;
 
 /// The result of a bootstrap.
 #[derive(Clone, Debug)]
@@ -29,6 +30,27 @@ impl<O: Clone> Bootstrap<O> {
             .map(|(member, response)| (*member, &response.hello))
     }
 
+    /// Returns whether `other` is this node's initial state. Restored members propose different
+    /// indexes for the same state.
+    pub(super) fn has_state(&self, other: &InitialState) -> bool {
+        let index = match self.restoration {
+            Some(_) => self.state.index,
+            None => other.index,
+        };
+        self.state.matches(&InitialState { index, ..*other })
+    }
+
+    /// Returns this node's initial state, at the highest index that an initial member proposes.
+    fn agreed_state(&self) -> InitialState {
+        let indexes = self
+            .hellos()
+            .filter_map(|(_, hello)| Some(hello.initial?.index));
+        InitialState {
+            index: indexes.fold(self.state.index, Ord::max),
+            ..self.state
+        }
+    }
+
     /// Returns the initial members whose initial state differs from this node's state.
     pub(super) fn with_other_state(&self) -> Vec<NodeId> {
         if mutated("node/any-initial-state") {
@@ -36,7 +58,7 @@ impl<O: Clone> Bootstrap<O> {
         }
         let differs = |hello: &Hello| {
             let state = hello.initial.or_else(|| hello.origin?.initial);
-            state.is_some_and(|other| !self.state.matches(&other))
+            state.is_some_and(|other| !self.has_state(&other))
         };
         self.hellos()
             .filter(|(_, hello)| differs(hello))
@@ -72,7 +94,10 @@ impl<O: Clone> Bootstrap<O> {
     ) -> Option<BootstrapDecision> {
         let origin = match self.hellos().find_map(|(_, hello)| hello.origin) {
             Some(origin) => Some(Origin {
-                initial: origin.initial.map(|_| self.state),
+                initial: origin.initial.map(|agreed| InitialState {
+                    index: agreed.index,
+                    ..self.state
+                }),
                 ..origin
             }),
             None if !self.are_all_bootstrapping() => None,
@@ -81,7 +106,7 @@ impl<O: Clone> Bootstrap<O> {
             None => Some(Origin::of_bootstrap(
                 identity,
                 &members,
-                self.state,
+                self.agreed_state(),
                 self.lineage,
             )),
         };

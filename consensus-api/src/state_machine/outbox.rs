@@ -1,0 +1,117 @@
+//! [`Outbox`]: a state with events for another system, and how a node finds these events.
+
+use std::marker::PhantomData;
+use std::ops::RangeInclusive;
+
+use crate::Failure;
+
+/// Any error. It is the same type as `quorate::disk::DiskError`.
+type ReadError = Box<dyn std::error::Error + Send + Sync>;
+
+/// A state with a queue of events for another system, such as webhooks or mails. `C` is the state
+/// machine's command.
+///
+/// A command adds an event to the queue, atomically with its other changes. `Node::deliver_outbox`
+/// delivers the events. A state in memory can keep them in an `OutboxQueue`, and a database in a
+/// table.
+///
+/// A state machine without [`snapshot_with_serde!`](crate::snapshot_with_serde) also needs
+/// [`declare_outbox!`](crate::declare_outbox).
+pub trait Outbox<C> {
+    /// The type of the events.
+    type Event: Send + 'static;
+
+    /// Returns up to `count_max` of the oldest events, each with its sequence number. Sequence
+    /// numbers begin at 1 or above, increase, and are never used again.
+    ///
+    /// # Errors
+    /// An error of the database. The deliverer logs it and retries. At the first start of a
+    /// restored cluster, it stops the node.
+    fn pending(&self, count_max: usize) -> Result<Vec<(u64, Self::Event)>, ReadError>;
+
+    /// Returns the command that removes all events up to and including `sequence`. The command may
+    /// find no such events.
+    fn acknowledge(sequence: u64) -> C;
+}
+
+/// Returns the sequence numbers of the oldest and the newest event in the [`Outbox`] of `S`, or
+/// `None` if the outbox is empty.
+pub type PendingEvents<S> = fn(&S) -> Result<Option<RangeInclusive<u64>>, Failure>;
+
+/// Tells the node that the state machine implements [`Outbox`]. Write it inside the implementation
+/// of `StateMachine` or of `DiskStateMachine`. [`snapshot_with_serde!`](crate::snapshot_with_serde)
+/// includes it.
+///
+/// A restored cluster then finds the events of its backup before it applies any command, and
+/// delivers them with their old idempotency keys. `Node::deliver_outbox` does not compile without
+/// it.
+#[macro_export]
+macro_rules! declare_outbox {
+    () => {
+        const OUTBOX: ::core::option::Option<$crate::internal::PendingEvents<Self>> = {
+            #[allow(unused_imports)]
+            use $crate::internal::WithoutOutbox as _;
+            <$crate::internal::OutboxOf<Self, Self::Command>>::PENDING
+        };
+    };
+}
+
+/// Finds out whether the state `S` with the command `C` has an outbox. The inherent constant takes
+/// precedence over that of [`WithoutOutbox`] if its bound holds.
+#[derive(Debug)]
+pub struct OutboxOf<S, C>(PhantomData<(S, C)>);
+
+impl<S: Outbox<C>, C> OutboxOf<S, C> {
+    /// The function that reads the outbox.
+    pub const PENDING: Option<PendingEvents<S>> = Some(pending_events::<S, C>);
+}
+
+/// The fallback of [`OutboxOf`].
+pub trait WithoutOutbox<S> {
+    /// `None`, because there is no outbox to read.
+    const PENDING: Option<PendingEvents<S>> = None;
+}
+
+impl<S, C> WithoutOutbox<S> for OutboxOf<S, C> {}
+
+fn pending_events<S: Outbox<C>, C>(state: &S) -> Result<Option<RangeInclusive<u64>>, Failure> {
+    // A database may refuse `usize::MAX` as a limit, or allocate for the limit.
+    let mut count_max = 256;
+    loop {
+        let events = state.pending(count_max);
+        let events = events.map_err(|error| Failure::with_sources(&*error))?;
+        if events.len() < count_max {
+            let ends = events.first().zip(events.last());
+            return Ok(ends.map(|((first, _), (last, _))| *first..=*last));
+        }
+        count_max = count_max.saturating_mul(4);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Events(RangeInclusive<u64>);
+
+    impl Outbox<()> for Events {
+        type Event = ();
+
+        fn pending(&self, count_max: usize) -> Result<Vec<(u64, ())>, ReadError> {
+            let events = self.0.clone().map(|sequence| (sequence, ()));
+            Ok(events.take(count_max).collect())
+        }
+
+        fn acknowledge(_: u64) {}
+    }
+
+    #[test]
+    fn outbox_of_any_length_gives_its_first_and_last_number() {
+        let pending = <OutboxOf<Events, ()>>::PENDING.unwrap();
+        for last in [5, 259, 260, 261, 5000] {
+            assert_eq!(pending(&Events(5..=last)), Ok(Some(5..=last)));
+        }
+        assert_eq!(pending(&Events(RangeInclusive::new(5, 4))), Ok(None));
+        assert!(<OutboxOf<u8, ()>>::PENDING.is_none());
+    }
+}
