@@ -1,5 +1,5 @@
-//! Backups and restores on the storage of a stopped host. A restore writes the same data as
-//! `restore_backup`, but uses no thread.
+//! Backups and restores on the storage of a stopped host. A restore continues the indexes of its
+//! backup, as in release 0.1.3, so that incarnations use the same positions.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate::admin::NewCluster;
 use quorate::backup::{BackupError, BackupInfo, restore_backup};
-use quorate::engine::Engine;
+use quorate::engine::{Batch, Engine, Op};
 use quorate::local::MemoryLog;
 use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
 use quorate::runtime::SessionAnswer;
@@ -370,7 +370,14 @@ pub(crate) async fn restore_over_interrupted_restore_is_refused<E: Engine>() {
     let dir = tempfile::tempdir().unwrap();
     let log = || FileLog::open(dir.path()).unwrap();
     // Simulate a crash after the snapshot is stored and before the log records the snapshot.
-    let dies = |_: &_| {
+    let dies = |batch: &Batch| {
+        if !batch
+            .ops()
+            .iter()
+            .any(|op| matches!(op, Op::SnapshotMark(_)))
+        {
+            return Ok(());
+        }
         let source = Arc::new(io::Error::other("the machine dies"));
         Err(StorageError::Io {
             what: "cannot write",

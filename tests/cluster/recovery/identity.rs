@@ -211,10 +211,8 @@ pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_clu
         positions.push(session.index);
     }
     assert!(
-        stale
-            .iter()
-            .any(|session| positions.contains(&session.index)),
-        "the log positions are used again"
+        stale.iter().all(|session| session.index < positions[0]),
+        "a log position is used again"
     );
     for session in stale {
         assert_eq!(

@@ -34,9 +34,11 @@ async fn restore<E: Engine>(name: &'static str, members: &[u64], backup: &[u8]) 
         members: members.iter().copied().map(NodeId).collect(),
     };
     for id in members {
-        let opened = OpenBackup::open(Cursor::new(backup.to_vec())).await;
+        let opened = OpenBackup::open(Cursor::new(backup.to_vec()))
+            .await
+            .unwrap();
         let new_log = NewLog::new(&new, NodeId(*id), E::NAME).unwrap();
-        let restore = Restore::new(opened.unwrap().history(), Until::End, new_log).unwrap();
+        let restore = Restore::new(opened.history(), Until::End, new_log).unwrap();
         let log = site.setup.log(id);
         let restoring = tokio::task::spawn_blocking(|| restore.defer(log));
         restoring.await.unwrap().unwrap();
