@@ -73,6 +73,11 @@ impl Origin {
         ))
     }
 
+    /// Returns whether the cluster's log begins after the entry `index` of an earlier log.
+    pub fn follows(&self, index: Index) -> bool {
+        index > Index::ZERO && self.initial.is_some_and(|state| index < state.index)
+    }
+
     /// Returns the index of the first entry that the cluster has written. It is 2 if index 1 is the
     /// snapshot of the state that the builder got.
     pub fn first_entry(&self) -> Index {

@@ -28,7 +28,8 @@ pub enum ReadLevel {
     Lease,
     /// The read sees the entry at this index and all earlier entries. Clients use it to read their
     /// own writes on any node, even a node that is cut off from the leader. `Node::propose_indexed`
-    /// returns the index of a write. The read waits for that entry, and sends no message.
+    /// returns the index of a write. The read waits for that entry, and sends no message. It is
+    /// refused if a restore has discarded the entry.
     AtLeast(Index),
     /// The read sees every write that completed more than `max_lag` ago (bounded staleness). While
     /// the node knows that its state is recent enough, it responds at once, and refreshes that

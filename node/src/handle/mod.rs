@@ -415,10 +415,16 @@ impl<S: StateMachine, D> Node<S, D> {
         let submitted = shared.submit_or_wait(bytes, request);
         async move {
             let _token = submitted?;
-            match receiver.await {
-                Ok(response) => response.receive(),
-                Err(_) => Err(shared.wait_until_stopped().await),
+            let Ok(response) = receiver.await else {
+                return Err(shared.wait_until_stopped().await);
+            };
+            let result = response.receive()?;
+            if let ReadLevel::AtLeast(index) = level
+                && shared.origin.get().is_some_and(|it| it.follows(index))
+            {
+                Box::pin(shared.check_not_discarded(index)).await?;
             }
+            Ok(result)
         }
     }
 

@@ -19,7 +19,34 @@ use tokio::sync::oneshot;
 use crate::handle::Node;
 use crate::handle::completion::{Completion, Response};
 use crate::handle::request::Request;
+use crate::handle::shared::NodeShared;
 use crate::handle::ticket::ReadFn;
+
+impl NodeShared {
+    /// Runs `work` on the applier after the entries that it has received. Needs no leader.
+    async fn on_applier<A: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut AnyApplier) -> A + Send + 'static,
+    ) -> Result<A, Error> {
+        let (read, result) = ReadFn::on_applier(work);
+        self.send(Request::OnApplier(read))?;
+        let Ok(result) = self.unless_stopped(result).await? else {
+            return Err(self.wait_until_stopped().await);
+        };
+        result.receive()
+    }
+
+    /// Fails if a restore has discarded the entry `index` of an earlier cluster.
+    pub(super) async fn check_not_discarded(&self, index: Index) -> Result<(), Error> {
+        if !self.on_applier(move |it| it.is_discarded(index)).await? {
+            return Ok(());
+        }
+        let reason = format!(
+            "entry {index} belongs to the cluster before a restore, and is lost; read at another level"
+        );
+        Err(Error::Refused { reason })
+    }
+}
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Waits until this node's state is as recent as `level` requires, and returns an index that
@@ -114,12 +141,7 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         work: impl FnOnce(&mut AnyApplier) -> A + Send + 'static,
     ) -> Result<A, Error> {
-        let (read, result) = ReadFn::on_applier(work);
-        self.shared().send(Request::OnApplier(read))?;
-        let Ok(result) = self.shared().unless_stopped(result).await? else {
-            return Err(self.shared().wait_until_stopped().await);
-        };
-        result.receive()
+        self.shared().on_applier(work).await
     }
 
     /// Runs `evaluate` on the pool, unless no thread is free before `deadline`.

@@ -10,7 +10,7 @@ use quorate::changes::{ChangeError, ChangePosition};
 use quorate::engine::Engine;
 use quorate::machine::Index;
 use quorate::outbox::{Delivery, Outbox};
-use quorate::{ApplyContext, Node, NodeId, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Node, NodeId, ReadLevel, StateMachine, snapshot_with_serde};
 use quorate_node::OpenBackup;
 use quorate_node::internal::{NewLog, OpenBackupInternals, Restore, Until};
 use quorate_tests::jobs::{Command, Jobs};
@@ -147,6 +147,15 @@ async fn issue_nothing_again<E: Engine, S: State>(state: impl Fn(&Site, u64) -> 
     let site = restore::<E>("fourth", &[1], &second_backup).await;
     let nodes = start::<E, _>(&site, &state).await;
     assert!(emit(&nodes[0], 40).await > issued);
+    for (index, is_kept) in [
+        (restored, true),
+        (lost, false),
+        (first, true),
+        (issued, false),
+    ] {
+        let read = nodes[0].read_at(ReadLevel::AtLeast(index), |_| ()).await;
+        assert_eq!(read.is_ok(), is_kept, "{index}: {read:?}");
+    }
     let keys = deliver(&nodes, [10, 20, 40])
         .await
         .map(|it| it.idempotency_key);

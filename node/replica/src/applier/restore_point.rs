@@ -21,6 +21,8 @@ pub(crate) struct RestorePoint {
     end: ChangePosition,
     /// The index after which the new log begins.
     start: Index,
+    /// The values of `last` and `start` in the earlier restores, oldest first.
+    earlier: Vec<(Index, Index)>,
     /// The clusters that have created the restored events of the outbox, oldest first. Each has
     /// the sequence number of its last event.
     event_origins: Vec<(ClusterId, u64)>,
@@ -31,6 +33,7 @@ wire!(RestorePoint {
     commands_end,
     end,
     start,
+    earlier,
     event_origins
 });
 
@@ -46,6 +49,14 @@ impl RestorePoint {
     pub(super) fn resume(&self, position: ChangePosition) -> Option<ChangePosition> {
         let is_at_end = (self.commands_end..=self.end).contains(&position);
         is_at_end.then_some(ChangePosition::after_entry(self.start))
+    }
+
+    /// Returns the last old index and the first new index of each restore so far.
+    fn gaps(&self) -> impl Iterator<Item = (Index, Index)> {
+        self.earlier
+            .iter()
+            .copied()
+            .chain([(self.last, self.start)])
     }
 
     /// Returns whether the snapshot of entry `index` holds the same state as a restored database
@@ -70,6 +81,12 @@ impl AnyApplier {
             .map_or(&[], |point| &point.event_origins)
     }
 
+    /// Returns whether a restore has discarded the entry `index` of an earlier cluster.
+    pub fn is_discarded(&self, index: Index) -> bool {
+        let mut gaps = self.restore_point.iter().flat_map(|point| point.gaps());
+        gaps.any(|(last, start)| last < index && index < start)
+    }
+
     /// Moves the restored state, which ends before `end`, to the index `start`.
     pub(super) fn begin_new_log(
         &mut self,
@@ -92,6 +109,7 @@ impl AnyApplier {
             // A database may have been ahead of the recovered log.
             end: end.max(self.commands_end),
             start,
+            earlier: self.restore_point.iter().flat_map(|it| it.gaps()).collect(),
             event_origins: origins_of(pending, self.event_origins(), self.restored_cluster),
         }));
         // The old cluster may have had commands at the positions up to `start`.
@@ -160,11 +178,12 @@ mod tests {
             commands_end: position(4, 2),
             end: position(6, 0),
             start: Index(9),
+            earlier: vec![(Index(1), Index(3))],
             event_origins: vec![(FIRST, 7)],
         };
         let mut expected = hex(
             "0500000000000000 0400000000000000 02000000 0600000000000000 00000000 0900000000000000 \
-             01000000 01010101010101010101010101010101 0700000000000000",
+             01000000 0100000000000000 0300000000000000 01000000 01010101010101010101010101010101 0700000000000000",
         );
         let mut out = BytesMut::new();
         point.put(&mut out);
