@@ -187,6 +187,8 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
         if !magic.starts_with(&preamble[..preamble.len().min(magic.len())]) {
             return Err(if preamble.starts_with(PARTITIONS_BACKUP_MAGIC) {
                 BackupError::OfPartitions
+            } else if preamble.starts_with(MAGIC) {
+                BackupError::OfGroup
             } else {
                 BackupError::NotABackup
             });

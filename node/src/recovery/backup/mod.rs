@@ -220,6 +220,8 @@ pub enum BackupError {
     Start(#[from] StartError),
     /// The file is a backup of partitions, and not of a single group.
     OfPartitions,
+    /// The file is a backup of a single group, and not of partitions.
+    OfGroup,
 }
 
 impl Explain for BackupError {
@@ -275,6 +277,8 @@ impl Explain for BackupError {
             Self::OfPartitions => Explanation::new("this is a backup of partitions").with_remedy(
                 "use `quorate partitions restore`, or `quorate partitions backup --check`",
             ),
+            Self::OfGroup => Explanation::new("this is a backup of a single group")
+                .with_remedy("use `quorate restore`, or `quorate backup --check`"),
         }
     }
 }
