@@ -4,7 +4,7 @@
 //! LOCK                    locked while a process uses the directory
 //! group-<id>/             the state directory of a replica
 //! orphan-<id>-<n>/        a state directory whose log was lost; the operator may delete it
-//! tmp/                    exports in progress; emptied at startup
+//! tmp/                    exports and migrations of pages in progress; emptied at startup
 //! ```
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, iter};
 
 use quorate_consensus_api::internal::database::{ExportFn, Records};
-use quorate_consensus_api::{Failure, GroupId};
+use quorate_consensus_api::{ApplyContext, Failure, GroupId, Index, LogTime, Payload};
 use quorate_durable::Access;
 use quorate_durable::internal::LockedFile;
 use quorate_lock::lock;
@@ -29,7 +29,7 @@ use crate::handle::Partitions;
 use crate::host_disk::{GROUP, HostDisk, SCRATCH};
 use crate::image::Spool;
 use crate::key::KeyRange;
-use crate::shard::backend::{Disk, EncodedPage, PageError};
+use crate::shard::backend::{Disk, EncodedPage, Migration, PageError};
 use crate::shard::database;
 use crate::shard::factory::Factory;
 use crate::shard::request::encode_with_header;
@@ -51,7 +51,7 @@ impl<D: DiskPartition> Partitions<OnDisk<D>> {
     /// |---|---|
     /// | `group-ID` | the state directory of a replica |
     /// | `orphan-ID-N` | a state directory with data, whose log was missing |
-    /// | `tmp` | backups in progress |
+    /// | `tmp` | backups in progress, and pages that are being migrated |
     /// | `LOCK` | the lock that keeps a second process out |
     ///
     /// If the log of a replica is missing, the host logs a warning, and the replica starts empty.
@@ -100,8 +100,8 @@ pub(crate) struct Directories<D> {
     open: Arc<OpenFn<D>>,
     /// The groups that have a directory.
     groups: Mutex<BTreeSet<GroupId>>,
-    /// Number of exports so far, which names the directory of the next export.
-    exports: AtomicU64,
+    /// Number of temporary directories so far, which names the next directory.
+    scratches: AtomicU64,
     lock: DirectoryLock,
 }
 
@@ -133,14 +133,21 @@ impl<D: DiskPartition> Directories<D> {
             },
             open,
             groups: Mutex::new(groups),
-            exports: AtomicU64::new(0),
+            scratches: AtomicU64::new(0),
             lock: DirectoryLock::new(lock),
         })
     }
 
-    fn open_state(&self, group: GroupId) -> Result<OnDisk<D>, Failure> {
+    fn open_state(&self, path: &Path) -> Result<OnDisk<D>, Failure> {
         let open = self.open.clone();
-        OnDisk::open(self.disk.path_of(group), move |directory| open(directory)).map_err(failure)
+        OnDisk::open(path, move |directory| open(directory)).map_err(failure)
+    }
+
+    fn create_scratch(&self) -> io::Result<Scratch> {
+        let number = self.scratches.fetch_add(1, Ordering::Relaxed);
+        let scratch = Scratch(self.disk.root.join(SCRATCH).join(number.to_string()));
+        create_private(&scratch.0)?;
+        Ok(scratch)
     }
 
     /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files,
@@ -153,7 +160,7 @@ impl<D: DiskPartition> Directories<D> {
         // A database is created before its log. So a start that fails or is interrupted leaves an
         // empty database.
         if self
-            .open_state(group)
+            .open_state(&path)
             .is_ok_and(|state| database::is_unused(&state))
         {
             return remove_directory(&path);
@@ -190,7 +197,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
             self.set_aside(group)?;
         }
         self.known_groups().insert(group);
-        self.open_state(group)
+        self.open_state(&self.disk.path_of(group))
     }
 
     fn groups(&self) -> Vec<GroupId> {
@@ -237,34 +244,71 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         let _share = self.lock.share()?;
         // Claim the space of the pages first, so that no export is made in vain.
         let mut claim = self.disk.claim_copy_of(state)?;
-        let number = self.exports.fetch_add(1, Ordering::Relaxed);
-        let scratch = Scratch(self.disk.root.join(SCRATCH).join(number.to_string()));
+        let scratch = self.create_scratch()?;
         let directory = scratch.0.join("copy");
         create_private(&directory)?;
         export(&directory)?;
         let copy = (self.open)(&directory).map_err(failure)?;
-        let mut rest = Some(range);
         let mut version = 0;
-        let pages = iter::from_fn(|| {
-            let range = rest.take()?;
-            let page = page_of(&copy, &range, bytes_max)
-                .map_err(Failure::from)
-                .transpose()?;
-            Some(page.and_then(|page| {
-                self.lock.share()?; // a shutdown must not wait for the remaining pages
-                claim.spend(page.command.len() as u64)?;
-                rest = page.next.map(|start| KeyRange {
-                    start,
-                    end: range.end,
-                });
-                version = page.version.max(version);
-                Ok(page.command)
-            }))
+        let pages = pages_of(&copy, range, bytes_max).map(|page| {
+            let page = page?;
+            self.lock.share()?; // a shutdown must not wait for the remaining pages
+            claim.spend(page.command.len() as u64)?;
+            version = page.version.max(version);
+            Ok::<_, Failure>(page.command)
         });
         // The open file outlives its name, so that nothing is left behind.
         let spool = Spool::in_file(File::create_new(scratch.0.join("pages"))?, pages)?;
         Ok((spool, version))
     }
+
+    fn migrate(&self, migration: Migration, bytes_max: usize) -> Result<Vec<EncodedPage>, Failure> {
+        let _share = self.lock.share()?;
+        let scratch = self.create_scratch()?;
+        let state = self.open_state(&scratch.0)?;
+        let version = D::machine_version(&state);
+        if version < migration.to {
+            return Err(Failure(format!(
+                "a host runs version {version}; upgrade all hosts"
+            )));
+        }
+        let database = database::of(&state)?;
+        let at = ApplyContext {
+            index: Index::ZERO,
+            offset: 0,
+            time: LogTime(migration.time_ms),
+        };
+        database.commit(migration.from, &mut |execute| {
+            let command = D::Command::decode(migration.page.clone())
+                .map_err(|error| Failure(format!("the page does not decode: {error}")))?;
+            execute(at, command).map(|_| Records::new())
+        })?;
+        database.commit(migration.to, &mut |_| Ok(Records::new()))?;
+        pages_of(&*state, migration.range, bytes_max).collect()
+    }
+}
+
+/// Returns all pages of `range`, up to the first error.
+fn pages_of<D: DiskPartition>(
+    database: &D,
+    range: KeyRange,
+    bytes_max: usize,
+) -> impl Iterator<Item = Result<EncodedPage, Failure>> {
+    let mut rest = Some(range);
+    iter::from_fn(move || {
+        let range = rest.take()?;
+        let page = page_of(database, &range, bytes_max).transpose()?;
+        if let Ok(EncodedPage {
+            next: Some(next), ..
+        }) = &page
+        {
+            rest = Some(KeyRange {
+                start: next.clone(),
+                end: range.end,
+            });
+        }
+        Some(page.map_err(Failure::from))
+    })
 }
 
 /// Calls `copy_range`, and checks that the page makes progress within `range`.

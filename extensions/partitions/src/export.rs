@@ -13,6 +13,7 @@ use quorate_node::internal::NodeInternals;
 use quorate_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
 
+use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::image::{ExportId, Exported, Image};
 use crate::key::KeyRange;
@@ -111,6 +112,13 @@ fn group_after(map: &Map, after: Option<&Span>) -> Result<Option<GroupId>, Error
     )))
 }
 
+/// Returns the size in bytes of the chunks of an image. A page may be larger, so half of a command
+/// stays free.
+pub(crate) fn chunk_bytes(router: &Router, replica: &ShardHandle) -> usize {
+    let capacity = chunk_capacity(replica.command_bytes_max());
+    router.context.config.piece_bytes_max.min(capacity / 2)
+}
+
 /// The request to write the image of the local replica of `group`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct BeginExport {
@@ -138,7 +146,7 @@ impl Procedure for BeginExport {
         };
         let permit = context.exports.reserve().ok_or_else(busy)?;
         let capacity = chunk_capacity(replica.command_bytes_max());
-        let chunk_bytes = context.config.piece_bytes_max.min(capacity / 2);
+        let chunk_bytes = chunk_bytes(router, &replica);
         let failed =
             |failure| Error::unavailable(format!("group {group} cannot be exported: {failure}"));
         let write = replica

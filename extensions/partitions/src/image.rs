@@ -28,7 +28,8 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 pub struct Image {
     /// The keys that the image covers.
     pub(crate) span: Span,
-    /// The version of the user's state machine that the chunks need.
+    /// The version of the user's state machine that the chunks need: the agreed version, unless a
+    /// page needs a later version.
     pub(crate) version: u32,
     /// True if each chunk is the command of a [`Page`](crate::Page). Otherwise the chunks together
     /// are a snapshot.
@@ -42,6 +43,25 @@ pub struct Image {
 }
 
 impl Image {
+    pub(crate) const fn format(&self) -> ImageFormat {
+        ImageFormat {
+            version: self.version,
+            is_on_disk: self.is_on_disk,
+        }
+    }
+
+    /// Returns the image of the same keys whose chunks have `version`, and sum up to `tally`.
+    pub(crate) fn migrated(&self, version: u32, tally: Tally) -> Self {
+        Self {
+            span: self.span.clone(),
+            version,
+            is_on_disk: self.is_on_disk,
+            chunks: tally.chunks,
+            bytes: tally.bytes,
+            checksum: tally.checksum,
+        }
+    }
+
     pub(crate) const fn tally(&self) -> Tally {
         Tally {
             chunks: self.chunks,
@@ -49,6 +69,13 @@ impl Image {
             checksum: self.checksum,
         }
     }
+}
+
+/// What a program must support to import an [`Image`].
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub(crate) struct ImageFormat {
+    pub(crate) version: u32,
+    pub(crate) is_on_disk: bool,
 }
 
 /// The number, total size and checksum of a sequence of chunks.

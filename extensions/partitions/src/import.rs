@@ -1,5 +1,6 @@
 //! Imports an image into an empty partition with the same keys, from any host: [`begin`], [`write`]
-//! for each chunk, [`load`], and [`open`].
+//! for each chunk, [`load`], and [`open`]. The importer first calls [`check_format`], and passes
+//! each page of an older version through [`migrate`].
 //!
 //! The partition serves nothing from `begin` until `open` or [`abort`]. `id` identifies the backup.
 //! Each call is idempotent, and is retried until `request_deadline`.
@@ -13,12 +14,14 @@ use quorate_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::image::Image;
+use crate::export::chunk_bytes;
+use crate::image::{Image, ImageFormat};
 use crate::map::Map;
 use crate::map::placement::Stage;
 use crate::room::CheckRoom;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
+use crate::shard::backend::Migration;
 pub(crate) use crate::shard::import::ImportStage;
 use crate::shard::import::ImportStep;
 use crate::shard::transfer::{Progress, ShardStep};
@@ -26,6 +29,61 @@ use crate::span::Span;
 
 /// The response of a partition that serves the image of an import.
 const OPENED: Progress = Progress::Import(ImportStage::Opened);
+
+/// Checks that the hosts of the first partition can import images of `format`. Returns the version
+/// of the state machine that they run. Changes no state.
+pub(crate) async fn check_format(router: &Router, format: ImageFormat) -> Result<u32, Error> {
+    check_storage(router, format)?;
+    let attempt = |map: Arc<Map>| async move {
+        let first = map.partitions().first();
+        let first = first.ok_or_else(|| Error::unavailable("the map has no partitions yet"))?;
+        let group = group_of(&map, &first.span)?;
+        let (host, version) = router
+            .call_any_replica(&map, group, ProgramVersion(group))
+            .await?;
+        if version < format.version {
+            return Err(Error::refused(format!(
+                "the backup needs version {} of the state machine, and host {host} runs version {version}; upgrade all hosts",
+                format.version
+            )));
+        }
+        let needed = if format.is_on_disk {
+            version
+        } else {
+            format.version
+        };
+        router.send_step(group, &ShardStep::Require(needed)).await?;
+        Ok(version)
+    };
+    router.retry(RetrySafety::Idempotent, attempt).await
+}
+
+/// Fails unless the backup and this host both keep their partitions on disk, or both in memory.
+fn check_storage(router: &Router, format: ImageFormat) -> Result<(), Error> {
+    let storage = |is_on_disk| if is_on_disk { "on disk" } else { "in memory" };
+    let is_on_disk = router.context.disk.is_some();
+    if format.is_on_disk == is_on_disk {
+        return Ok(());
+    }
+    Err(Error::refused(format!(
+        "the backup holds partitions {}, and the cluster holds partitions {}; restore it onto a cluster of the same service",
+        storage(format.is_on_disk),
+        storage(is_on_disk)
+    )))
+}
+
+/// Runs `migration` on any host of the partition `span`, and returns the resulting pages.
+pub(crate) async fn migrate(
+    router: &Router,
+    span: &Span,
+    migration: Migration,
+) -> Result<Vec<Bytes>, Error> {
+    call(router, span, |group| MigratePage {
+        group,
+        migration: migration.clone(),
+    })
+    .await
+}
 
 /// Fences the empty partition `span`. If the partition has already begun this import, only returns
 /// its stage.
@@ -47,15 +105,11 @@ pub(crate) async fn write(
     number: u64,
     chunk: Bytes,
 ) -> Result<(), Error> {
+    check_storage(router, image.format())?;
     // A page that does not decode would stop all replicas.
-    match (image.is_on_disk, router.context.disk.is_some()) {
-        (true, true) => {
-            let checked = router.context.partition_type.check_command(chunk.clone());
-            checked.map_err(|error| unusable(&image.span, error))?;
-        }
-        (false, false) => {}
-        (true, false) => return Err(unusable(&image.span, "it comes from a partition on disk")),
-        (false, true) => return Err(unusable(&image.span, "it comes from a partition in memory")),
+    if image.is_on_disk {
+        let checked = router.context.partition_type.check_command(chunk.clone());
+        checked.map_err(|error| unusable(&image.span, error))?;
     }
     if let Ok(group) = group_of(&router.context.latest.get(), &image.span) {
         let room = CheckRoom::Bytes(chunk.len() as u64);
@@ -118,21 +172,26 @@ async fn send(router: &Router, id: u64, span: &Span, step: ImportStep) -> Result
 
 /// Runs `check` on any replica of the partition `span`, with retries.
 async fn inspect(router: &Router, span: &Span, check: Check) -> Result<(), Error> {
-    let check = &check;
+    call(router, span, |group| Inspect {
+        group,
+        check: check.clone(),
+    })
+    .await
+}
+
+/// Executes a read-only request on any replica of the partition `span`, with retries.
+async fn call<P: Procedure + Clone>(
+    router: &Router,
+    span: &Span,
+    request: impl Fn(GroupId) -> P,
+) -> Result<P::Output, Error> {
+    let request = &request;
     let attempt = |map: Arc<Map>| async move {
         let group = group_of(&map, span)?;
-        router
-            .call_any_replica(
-                &map,
-                group,
-                Inspect {
-                    group,
-                    check: check.clone(),
-                },
-            )
-            .await
+        router.call_any_replica(&map, group, request(group)).await
     };
-    router.retry(RetrySafety::ReadOnly, attempt).await.map(drop)
+    let (_, output) = router.retry(RetrySafety::ReadOnly, attempt).await?;
+    Ok(output)
 }
 
 /// Returns the serving group whose keys begin like `span`.
@@ -211,5 +270,46 @@ impl Procedure for Inspect {
                     .map_err(|failure| unusable(&span, failure))
             }
         }
+    }
+}
+
+/// The request for the version of the state machine that a host of this group runs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ProgramVersion(GroupId);
+
+impl Procedure for ProgramVersion {
+    const ID: u16 = 25;
+
+    type Output = u32;
+
+    async fn serve(self, router: &Router) -> Result<u32, Error> {
+        let replica = router.replica_with_leader(self.0)?;
+        Ok(replica.read(|shard| shard.program_version()).await?)
+    }
+}
+
+/// The request to run a migration on a host of `group`. The response has the resulting pages.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct MigratePage {
+    group: GroupId,
+    migration: Migration,
+}
+
+impl Procedure for MigratePage {
+    const ID: u16 = 26;
+
+    type Output = Vec<Bytes>;
+
+    async fn serve(self, router: &Router) -> Result<Vec<Bytes>, Error> {
+        let Self { group, migration } = self;
+        let replica = router.replica_with_leader(group)?;
+        let span = Span::Range(migration.range.clone());
+        let bytes_max = chunk_bytes(router, &replica);
+        let work = replica
+            .read(move |shard| shard.migrate(migration, bytes_max))
+            .await?;
+        let pages = replica.run_blocking(|| work.run()).await?;
+        let pages = pages.map_err(|failure| unusable(&span, failure))?;
+        Ok(pages.into_iter().map(|page| page.command).collect())
     }
 }

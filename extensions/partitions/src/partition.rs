@@ -23,8 +23,8 @@ use crate::key::Key;
 ///
 /// The state that `split_off` returns continues in another log. There,
 /// [`ApplyContext::index`](quorate_consensus_api::ApplyContext::index) restarts, and log time may be
-/// slightly behind. A state machine that needs monotonic numbers or times must store the highest
-/// value itself.
+/// slightly behind. The index also restarts after a restore or a recovery. Derive monotonic numbers
+/// from log time instead, and store the highest value in the state.
 ///
 /// A [timer](quorate_consensus_api::StateMachine::next_timer) fires in the partition that has the keys of
 /// its command, so `split_off` moves each timer with its keys.

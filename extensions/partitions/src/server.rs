@@ -19,7 +19,7 @@ use crate::context::HostContext;
 use crate::erased::RequestKind;
 use crate::error::Error;
 use crate::export::{BeginExport, EndExport, ReadExport};
-use crate::import::Inspect;
+use crate::import::{Inspect, MigratePage, ProgramVersion};
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::planner::procedures::{ChooseSplitKey, IsImpaired, TakeLeadership};
@@ -219,6 +219,8 @@ impl Server {
             EndExport::ID => self.start::<EndExport>(call, body),
             CheckRoom::ID => self.start::<CheckRoom>(call, body),
             Inspect::ID => self.start::<Inspect>(call, body),
+            ProgramVersion::ID => self.start::<ProgramVersion>(call, body),
+            MigratePage::ID => self.start::<MigratePage>(call, body),
             _ => {
                 let reason = format!(
                     "host {} does not know procedure {id}; upgrade it",

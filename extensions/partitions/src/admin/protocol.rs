@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::export::Export;
-use crate::image::Image;
+use crate::image::{Image, ImageFormat};
 use crate::key::Key;
 use crate::map::plan::Move;
+use crate::shard::backend::Migration;
 use crate::span::Span;
 use crate::{Plan, RecoveryPlan};
 
@@ -64,6 +65,14 @@ pub(crate) enum AdminRequest {
     Recover(RecoveryPlan),
     /// Returns a report, and the impediments of each partition.
     ReportWithImpediments,
+    /// Checks that the hosts can import images of this format. Returns the version of the state
+    /// machine that they run.
+    CheckFormat(ImageFormat),
+    /// Returns the pages that replace an older page of the partition `span`.
+    MigratePage {
+        span: Span,
+        migration: Migration,
+    },
 }
 
 /// A step of restoring a plain partition. The steps with a span return true if the restore has
@@ -73,7 +82,7 @@ pub(crate) enum AdminRequest {
 pub(crate) enum RestoreStep {
     /// Stops the empty partition from serving.
     Begin(Span),
-    /// Delivers the chunk `number` of `image`.
+    /// Delivers the chunk `number` of `image`. Only the keys and the format of `image` matter.
     Write {
         image: Image,
         number: u64,
@@ -138,6 +147,8 @@ impl AdminRequest {
                 | Self::EndExport(_)
                 | Self::Import { .. }
                 | Self::PlanRecovery(_)
+                | Self::CheckFormat(_)
+                | Self::MigratePage { .. }
         )
     }
 }

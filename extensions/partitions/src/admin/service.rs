@@ -87,6 +87,10 @@ pub(super) async fn execute(
         }
         AdminRequest::PlanRecovery(lost) => encode(partitions.plan_recovery(lost).await),
         AdminRequest::Recover(plan) => encode(partitions.unsafe_recover(&plan).await),
+        AdminRequest::CheckFormat(format) => encode(import::check_format(router, format).await),
+        AdminRequest::MigratePage { span, migration } => {
+            encode(import::migrate(router, &span, migration).await)
+        }
     }
 }
 

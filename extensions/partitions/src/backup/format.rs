@@ -104,6 +104,7 @@ impl Progress {
             keys: timestamp.map(|_| 0),
             data_bytes: 0,
             checksum: 0,
+            format: None,
             superseded: BTreeSet::new(),
         };
         Self {
@@ -152,6 +153,7 @@ impl Progress {
                 return None;
             }
             summary.data_bytes += complete.bytes;
+            summary.format = summary.format.max(Some(complete.image.format()));
             push_span(&mut summary.spans, complete.image.span)?;
         }
         self.records += 1;

@@ -5,6 +5,7 @@
 //! and the restore can be aborted. From then on all data is loaded, and a repetition only opens the
 //! remaining partitions.
 
+use bytes::Bytes;
 use quorate_consensus_api::Payload;
 use quorate_consensus_api::internal::{Explain, Explanation};
 use tokio::io::{AsyncRead, AsyncSeek};
@@ -14,8 +15,11 @@ use crate::admin::protocol::{AdminRequest, RestoreStep};
 use crate::backup::format::Record;
 use crate::backup::restore::{Records, RestoreTarget, check_may_restore, for_each};
 use crate::backup::{Error, Restored, Summary};
+use crate::image::{Image, ImageFormat, Tally};
+use crate::impediment::Impediment;
 use crate::key::Key;
 use crate::mutation::mutated;
+use crate::shard::backend::Migration;
 use crate::span::Span;
 
 /// A step that changes the fence of a partition. Its result is true if this restore has opened the
@@ -53,6 +57,8 @@ impl From<StepError> for Error {
 pub(super) struct ImageRestore<'a> {
     admin: &'a PartitionsAdmin,
     summary: &'a Summary,
+    /// The newest format of the images.
+    format: ImageFormat,
 }
 
 impl<'a> ImageRestore<'a> {
@@ -61,12 +67,60 @@ impl<'a> ImageRestore<'a> {
         summary: &'a Summary,
     ) -> Result<Self, Error> {
         check_may_restore(admin, summary).await?;
-        if summary.is_table() {
+        let Some(format) = summary.format else {
             return Err(Error::failed(
                 "the backup holds a table; use `Table::restore`",
             ));
+        };
+        Ok(Self {
+            admin,
+            summary,
+            format,
+        })
+    }
+
+    /// Checks that the hosts can import the images, and returns the version that they run.
+    async fn check_format(&self) -> Result<u32, crate::Error> {
+        self.admin
+            .call(AdminRequest::CheckFormat(self.format))
+            .await
+    }
+
+    /// Opens the partitions that an earlier call has loaded, and has left fenced.
+    async fn open_remaining(&self) -> Result<Restored, crate::Error> {
+        let report = self.admin.report().await?;
+        let mut impediments = report.partitions.iter().flat_map(|it| &it.impediments);
+        let restored = if impediments.any(|it| *it == Impediment::Restoring) {
+            Restored::Now
+        } else {
+            Restored::Earlier
+        };
+        self.fence_all(RestoreStep::Open).await?;
+        Ok(restored)
+    }
+
+    /// Returns the chunks that have the content of `chunk` in `version`.
+    async fn migrate(
+        &self,
+        image: &Image,
+        chunk: Bytes,
+        version: u32,
+    ) -> Result<Vec<Bytes>, crate::Error> {
+        if image.version == version {
+            return Ok(vec![chunk]);
         }
-        Ok(Self { admin, summary })
+        let migration = Migration {
+            page: chunk,
+            range: image.span.bounds(),
+            from: image.version,
+            to: version,
+            // A repeated restore must send the same chunks.
+            time_ms: self.summary.taken_at.0,
+        };
+        let span = image.span.clone();
+        self.admin
+            .call(AdminRequest::MigratePage { span, migration })
+            .await
     }
 
     pub(super) async fn abort(&self) -> Result<(), Error> {
@@ -131,21 +185,23 @@ impl RestoreTarget for ImageRestore<'_> {
     /// Each partition has compared its chunks with its image.
     type Loaded = ();
 
-    async fn stop(&self) -> Result<Restored, Error> {
+    async fn stop(&self) -> Result<Option<Restored>, Error> {
+        self.check_format().await.map_err(|error| match error {
+            crate::Error::Refused { .. } => Error::from(refusal(error)),
+            error => error.into(),
+        })?;
         let spans = self.admin.spans().await?;
         if self
             .fence_first(&spans, RestoreStep::Begin)
             .await
             .map_err(refusal)?
         {
-            self.fence_all(RestoreStep::Open)
-                .await
-                .map_err(Error::after_failed_step)?;
-            return Ok(Restored::Earlier);
+            let restored = self.open_remaining().await;
+            return restored.map(Some).map_err(Error::after_failed_step);
         }
         let fenced = self.fence_all(RestoreStep::Begin).await.map_err(refusal);
         match fenced.and_then(|()| check_layout(&self.summary.spans, &spans)) {
-            Ok(()) => Ok(Restored::Now),
+            Ok(()) => Ok(None),
             Err(error) => Err(self.undo(error).await),
         }
     }
@@ -179,23 +235,44 @@ impl RestoreTarget for ImageRestore<'_> {
         mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
     ) -> Result<(), Error> {
         let unexpected = || Error::failed("the backup has a record that is no part of an image");
+        let program_version = self
+            .check_format()
+            .await
+            .map_err(Error::after_failed_step)?;
         while let Some(record) = records.next().await? {
             let Record::Image(image) = record else {
                 return Err(unexpected());
             };
-            for number in 0..image.chunks {
+            // A state in memory migrates itself when it is restored.
+            let version = if image.is_on_disk {
+                program_version.max(image.version)
+            } else {
+                image.version
+            };
+            let mut sent = Tally::default();
+            for _ in 0..image.chunks {
                 let Some(Record::Chunk(chunk)) = records.next().await? else {
                     return Err(unexpected());
                 };
-                let write = RestoreStep::Write {
-                    image: image.clone(),
-                    number,
-                    chunk,
-                };
-                self.send::<()>(write)
-                    .await
-                    .map_err(Error::after_failed_step)?;
+                let chunks = self.migrate(&image, chunk, version).await;
+                for chunk in chunks.map_err(Error::after_failed_step)? {
+                    let number = sent.chunks;
+                    sent.add(&chunk);
+                    let write = RestoreStep::Write {
+                        image: image.migrated(version, sent),
+                        number,
+                        chunk,
+                    };
+                    self.send::<()>(write)
+                        .await
+                        .map_err(Error::after_failed_step)?;
+                }
             }
+            let image = if version == image.version {
+                image
+            } else {
+                image.migrated(version, sent)
+            };
             self.send::<()>(RestoreStep::Load(image.clone()))
                 .await
                 .map_err(Error::after_failed_step)?;

@@ -117,8 +117,10 @@ impl PartitionsAdmin {
     ///
     /// The cluster may have any number of hosts. Its ranges are split at the backup's boundaries,
     /// so it must have no other boundaries. With hash partitions, it must have the same number of
-    /// partitions. No partition serves until all partitions have their data. The call can be
-    /// repeated, also after it has succeeded.
+    /// partitions. No partition serves until all partitions have their data.
+    ///
+    /// The hosts may run a later version of the state machine than the backup has. The data is
+    /// then loaded at its own version, and migrated as in an upgrade.
     ///
     /// The empty ranges serve while they are split, and a write at that time makes the restore
     /// fail. Health checks report an unfinished restore, unless it was interrupted before its first
@@ -126,21 +128,24 @@ impl PartitionsAdmin {
     /// or the reverse.
     ///
     /// # Errors
-    /// [`Error::Failed`] if the cluster has data or other boundaries. After [`Error::Incomplete`],
-    /// repeat the call, or call [`abort_restore`](Self::abort_restore).
+    /// [`Error::Failed`] if the cluster has data or other boundaries, or runs an earlier version
+    /// than the backup has. [`Error::AlreadyRestored`] if an earlier call has succeeded. After
+    /// [`Error::Incomplete`], repeat the call, or call [`abort_restore`](Self::abort_restore).
     pub async fn restore(
         &self,
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<(), Error> {
-        self.restore_with_outcome(summary, backup).await.map(drop)
+        self.restore_with_outcome(summary, backup)
+            .await?
+            .require_now()
     }
 
     /// Restores a backup like [`restore`](Self::restore), and returns whether an earlier call had
     /// restored it already.
     ///
     /// # Errors
-    /// As for [`restore`](Self::restore).
+    /// As for [`restore`](Self::restore), except for [`Error::AlreadyRestored`].
     pub async fn restore_with_outcome(
         &self,
         summary: &Summary,

@@ -26,6 +26,7 @@ use tokio::io::AsyncRead;
 
 pub use self::restore::Restored;
 use crate::backup::format::Reader;
+use crate::image::ImageFormat;
 use crate::span::Span;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.
@@ -50,6 +51,8 @@ pub struct Summary {
     pub data_bytes: u64,
     /// The CRC32C of the whole backup. Copies of a backup have the same checksum.
     pub checksum: u32,
+    /// The newest format of the images. `None` for a table.
+    pub(crate) format: Option<ImageFormat>,
     /// The record numbers of the images that lack chunks, because their export failed and was
     /// repeated.
     pub(crate) superseded: BTreeSet<u64>,
@@ -70,6 +73,12 @@ impl Summary {
     /// Returns true for the backup of a table of `quorate-transactions`.
     pub const fn is_table(&self) -> bool {
         self.timestamp.is_some()
+    }
+
+    /// Returns the [version](quorate_consensus_api::StateMachine::machine_version) of the state
+    /// machine that a restore needs at least. `None` for a table.
+    pub fn version(&self) -> Option<u32> {
+        self.format.map(|format| format.version)
     }
 
     /// Returns the identity of the backup, which the partitions store during and after its restore.
@@ -93,7 +102,11 @@ impl fmt::Display for Summary {
         )?;
         match self.keys {
             Some(keys) => writeln!(f, "a table, consistent at one timestamp; keys: {keys}")?,
-            None => writeln!(f, "partitions of {service}, each consistent separately")?,
+            None => writeln!(
+                f,
+                "partitions of {service}, version {}, each consistent separately",
+                self.version().unwrap_or(0)
+            )?,
         }
         let partitions = self.spans.len();
         let data = byte_size(self.data_bytes);
@@ -125,6 +138,9 @@ pub enum Error {
         /// The cause.
         reason: String,
     },
+    /// An earlier call has restored this backup, and all partitions serve. **Nothing was loaded, and
+    /// clients may have changed the data since.**
+    AlreadyRestored,
 }
 
 impl Explain for Error {
@@ -139,6 +155,9 @@ impl Explain for Error {
                 "the restore is incomplete: {reason}. Partitions serve nothing until the restore is repeated \
                  or aborted"
             )),
+            Self::AlreadyRestored => Explanation::new("this backup was restored earlier")
+                .with_outcome("nothing was loaded, and the writes since then are kept")
+                .with_remedy("to return to the state of the backup, restore it onto a new cluster"),
         }
     }
 }

@@ -29,11 +29,24 @@ const CONCURRENCY_MAX: usize = 16;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Restored {
-    /// The call has loaded the backup.
+    /// The call has loaded the backup, or has completed an interrupted restore.
     Now,
     /// An earlier call had loaded the backup, so this call has loaded nothing. Clients may have
     /// changed the data since.
     Earlier,
+}
+
+impl Restored {
+    /// Checks that this call has restored the backup.
+    ///
+    /// # Errors
+    /// [`Error::AlreadyRestored`] for [`Earlier`](Self::Earlier).
+    pub const fn require_now(self) -> Result<(), Error> {
+        match self {
+            Self::Now => Ok(()),
+            Self::Earlier => Err(Error::AlreadyRestored),
+        }
+    }
 }
 
 /// The steps of a restore that differ between plain partitions and tables.
@@ -49,9 +62,9 @@ pub trait RestoreTarget {
     /// What [`serve`](Self::serve) compares with the partitions.
     type Loaded;
 
-    /// Stops all partitions. If an earlier restore has loaded this backup, makes all partitions
-    /// serve instead.
-    async fn stop(&self) -> Result<Restored, Error>;
+    /// Stops all partitions, and returns `None`. If an earlier call has loaded this backup, makes
+    /// all partitions serve instead, and returns the outcome of the restore.
+    async fn stop(&self) -> Result<Option<Restored>, Error>;
 
     /// Splits the ranges at the ascending `cuts`, and leaves all partitions stopped.
     async fn split(&self, admin: &PartitionsAdmin, cuts: &[Key]) -> Result<(), Error> {
@@ -155,8 +168,8 @@ pub async fn restore_onto(
 ) -> Result<Restored, Error> {
     check_may_restore(admin, summary).await?;
     let records = Records::open(summary, backup).await?;
-    if target.stop().await? == Restored::Earlier {
-        return Ok(Restored::Earlier);
+    if let Some(restored) = target.stop().await? {
+        return Ok(restored);
     }
     let cuts = missing_cuts(
         &summary.spans,

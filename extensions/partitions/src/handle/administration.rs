@@ -64,13 +64,14 @@ impl<S: Partition> Partitions<S> {
     ///
     /// A command with keys in both halves gets [`Error::Apart`] once the old group has stopped
     /// serving the upper half. Such a query gets the error once the split is complete. The upper
-    /// half moves only after the new group has agreed on the version of the state machine. A
-    /// replica that cannot restore the upper half stops, until its host runs a program that can.
+    /// half moves only after the new group has agreed on the version of the state machine, so a
+    /// split on disk may wait for the end of an upgrade. A replica that cannot restore the upper
+    /// half stops, until its host runs a program that can.
     ///
     /// # Errors
     /// [`Error::Refused`] for hash partitions, and if the split was abandoned because a key on disk
-    /// is too large or a host lacks disk space. [`Error::Unavailable`] while the range is being
-    /// split at another key, or if any of its hosts does not respond within
+    /// is too large, a host lacks disk space, or an upgrade has begun. [`Error::Unavailable`] while
+    /// the range is being split at another key, or if any of its hosts does not respond within
     /// [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half
     /// would have fewer voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
@@ -96,7 +97,7 @@ impl<S: Partition> Partitions<S> {
             return Ok(());
         }
         Err(Error::refused(format!(
-            "the split at {at} was abandoned, and the range serves as before; the log of the range's leader names the key to shrink or delete, or the host that needs more disk space"
+            "the split at {at} was abandoned, and the range serves as before; the log of the range's leader names the key to shrink or delete, or the host that needs more disk space or an upgrade"
         )))
     }
 

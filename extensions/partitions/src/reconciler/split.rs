@@ -3,10 +3,14 @@
 //! The old group drops the state of the keys from the split key on only once the new group has it.
 //! So this *upper half* is in a group's log at all times.
 //!
-//! A split on disk is *abandoned* if a page cannot be encoded, or if a host has no disk space for
-//! the upper half: the new group declines the upper half, the old group unseals it, and the map
-//! drops the new group. Routers also try the new group, so the old group must not unseal while the
-//! new group may still open.
+//! A split on disk is *abandoned* if a page cannot be encoded, if a host has no disk space for the
+//! upper half, or if the sender is upgraded before the other hosts: the new group declines the upper
+//! half, the old group unseals it, and the map drops the new group. Routers also try the new group,
+//! so the old group must not unseal while the new group may still open.
+//!
+//! A database must apply each page at exactly the version of that page. So pages are sent in the
+//! version of the sender's program: the new group refuses them until it has agreed on that version,
+//! and cannot agree on a later version while the sender is a member.
 
 use std::pin::pin;
 
@@ -29,7 +33,7 @@ use crate::mutation::mutated;
 use crate::reconciler::take_step;
 use crate::room::{self, CheckRoom};
 use crate::router::Router;
-use crate::shard::backend::PageError;
+use crate::shard::backend::{EncodedPage, Migration, PageError};
 use crate::shard::contents::{AnyShard, Contents, Source};
 use crate::shard::transfer::{Manifest, Progress, ShardStep, chunk_capacity};
 use crate::span::Span;
@@ -63,8 +67,9 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     let replica = context
         .replica(group)
         .ok_or_else(|| Error::unavailable("the replica is gone"))?;
+    let is_on_disk = context.disk.is_some();
     let (version, span) = replica
-        .read(|shard| (shard.version(), shard.span().cloned()))
+        .read(move |shard| (sent_version(shard, is_on_disk), shard.span().cloned()))
         .await?;
     // The old group serves the upper half until the new group has all its voters. A sealed half is
     // unavailable, and must not wait.
@@ -79,7 +84,7 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     }
     // Check the version before sealing, so that the upper half stays available while the new group
     // cannot decode it.
-    if version > 0 {
+    if version > 0 && !is_sealed {
         router
             .send_step(new_group, &ShardStep::Require(version))
             .await?;
@@ -124,6 +129,15 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
             Change::Abandoned(new_group)
         })
         .await
+}
+
+/// Returns the version that a new group needs to receive the keys of `shard`.
+fn sent_version(shard: &dyn AnyShard, is_on_disk: bool) -> u32 {
+    if is_on_disk {
+        shard.program_version()
+    } else {
+        shard.version()
+    }
 }
 
 /// Makes the old group serve all keys of `partition` again. Fails if `new_group` has opened.
@@ -177,7 +191,8 @@ pub(crate) async fn copy_to(
 enum TransferError {
     /// A later attempt may succeed.
     Interrupted(Error),
-    /// Every attempt fails, until the keys change or the operator frees disk space.
+    /// Every attempt fails, until the keys change, or the operator frees disk space or upgrades a
+    /// host.
     Impossible(Error),
 }
 
@@ -269,7 +284,7 @@ impl Transfer<'_> {
                     .map_err(|failure| self.unreadable(&failure))?;
                 self.send_snapshot(version, chunks).await?
             }
-            None => self.send_pages(version).await?,
+            None => self.send_pages().await?,
         };
         if has_opened {
             return Ok(());
@@ -310,7 +325,11 @@ impl Transfer<'_> {
     }
 
     /// Sends a state on disk. Returns true if the new group has opened.
-    async fn send_pages(&self, version: u32) -> Result<bool, TransferError> {
+    async fn send_pages(&self) -> Result<bool, TransferError> {
+        let version = self
+            .replica
+            .read_at(LOCAL, |shard| shard.program_version())
+            .await?;
         let KeyRange { start, end } = self.span.bounds();
         // The response to a page without keys gives the key that an earlier attempt has reached.
         let manifest = Manifest::of(self.span.clone(), version, &[]);
@@ -322,7 +341,12 @@ impl Transfer<'_> {
             offset: 0,
             bytes: Bytes::new(),
         };
-        let reached = match self.router.send_step(self.new_group, &probe).await? {
+        let probed = self.router.send_step(self.new_group, &probe).await;
+        let probed = probed.map_err(|error| match error {
+            Error::Refused { .. } => TransferError::Impossible(error),
+            error => TransferError::Interrupted(error),
+        });
+        let reached = match probed? {
             Progress::WantsPage(reached, _) => reached,
             Progress::Abandoned => {
                 let cause = format!(
@@ -349,8 +373,8 @@ impl Transfer<'_> {
         self.deliver(pages.try_flatten().boxed()).await
     }
 
-    /// Returns the deliveries of the first page of `range`, and the first key of the next page. A
-    /// page has several chunks only if the state of a key does not fit into a command.
+    /// Returns the deliveries of the first page of `range` in `version`, and the first key of the
+    /// next page.
     async fn read_page(
         &self,
         range: KeyRange,
@@ -358,21 +382,95 @@ impl Transfer<'_> {
     ) -> Result<(Vec<Delivery>, Option<Key>), TransferError> {
         let source = self.source;
         let chunk_bytes = self.chunk_bytes();
-        let start = range.start.clone();
+        let KeyRange { mut start, end } = range.clone();
         let read = move |shard: &dyn AnyShard| shard.page(source, range, chunk_bytes);
         let page = self.replica.read_at(LOCAL, read).await?;
         let page = page.map_err(|error| match error {
             PageError::Unreadable(failure) => TransferError::Interrupted(self.unreadable(&failure)),
             PageError::Unencodable(failure) => TransferError::Impossible(self.unreadable(&failure)),
         })?;
-        let (command, version, next) = match page {
-            Some(page) => (page.command, page.version.max(version), page.next),
-            // The rest of the range has no keys. An empty last page opens the new group.
-            None => (Bytes::new(), version, None),
+        let rest = page.as_ref().and_then(|page| page.next.clone());
+        let pages = match page {
+            Some(page) if page.version < version => {
+                let range = KeyRange {
+                    start: start.clone(),
+                    end: rest.clone().or(end),
+                };
+                self.migrate(page, range, version).await?
+            }
+            page => Vec::from_iter(page),
         };
-        let key_bytes = start.0.len() + next.as_ref().map_or(0, |next| next.0.len());
+        self.check_not_newer_than(version).await?;
+        // An empty page skips a range without keys. As the last page, it opens the new group.
+        if pages.is_empty() {
+            return Ok((
+                self.deliveries_of(&start, rest.as_ref(), &Bytes::new(), version),
+                rest,
+            ));
+        }
+        let mut deliveries = Vec::new();
+        for page in pages {
+            let next = page.next.or_else(|| rest.clone());
+            let version = page.version.max(version);
+            deliveries.extend(self.deliveries_of(&start, next.as_ref(), &page.command, version));
+            start = next.unwrap_or_default();
+        }
+        Ok((deliveries, rest))
+    }
+
+    /// Returns the pages in `version` that replace an older `page` with the keys of `range`.
+    async fn migrate(
+        &self,
+        page: EncodedPage,
+        range: KeyRange,
+        version: u32,
+    ) -> Result<Vec<EncodedPage>, TransferError> {
+        let migration = Migration {
+            page: page.command,
+            range,
+            from: page.version,
+            to: version,
+            time_ms: self.router.context.clock.wall().0,
+        };
+        let chunk_bytes = self.chunk_bytes();
+        let prepare = move |shard: &dyn AnyShard| shard.migrate(migration, chunk_bytes);
+        let work = self.replica.read_at(LOCAL, prepare).await?;
+        let pages = self.replica.run_blocking(|| work.run()).await?;
+        pages.map_err(|failure| TransferError::Impossible(self.unreadable(&failure)))
+    }
+
+    /// Fails if the new group has agreed on a later version than `version`, which this host runs.
+    /// That is possible only if this host is no member of that group.
+    async fn check_not_newer_than(&self, version: u32) -> Result<(), TransferError> {
+        let context = &*self.router.context;
+        let map = context.latest.get();
+        let placement = map.placement(self.new_group);
+        if placement.is_some_and(|placement| placement.has_replica_on(context.id)) {
+            return Ok(());
+        }
+        let later = ShardStep::Require(version.saturating_add(1));
+        match self.router.send_step(self.new_group, &later).await {
+            Err(Error::Refused { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+            Ok(_) => Err(TransferError::Impossible(Error::refused(format!(
+                "group {} has a later version of the state machine than host {} runs; upgrade that host",
+                self.new_group, context.id
+            )))),
+        }
+    }
+
+    /// Returns the deliveries of the page with the keys from `start` up to `next`. A page has
+    /// several chunks only if the state of a key does not fit into a command.
+    fn deliveries_of(
+        &self,
+        start: &Key,
+        next: Option<&Key>,
+        command: &Bytes,
+        version: u32,
+    ) -> Vec<Delivery> {
+        let key_bytes = start.0.len() + next.map_or(0, |next| next.0.len());
         let chunks = divide(
-            &command,
+            command,
             chunk_capacity(self.replica.command_bytes_max()).saturating_sub(key_bytes),
         );
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
@@ -382,7 +480,7 @@ impl Transfer<'_> {
             (
                 ShardStep::TakePage {
                     start: start.clone(),
-                    next: next.clone(),
+                    next: next.cloned(),
                     manifest,
                     offset,
                     bytes,
@@ -390,7 +488,7 @@ impl Transfer<'_> {
                 accepted,
             )
         });
-        Ok((deliveries.collect(), next))
+        deliveries.collect()
     }
 
     /// Sends the steps in order, with up to `inflight_pieces_max` steps in flight. Returns true if

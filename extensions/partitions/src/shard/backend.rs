@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_consensus_api::internal::database::{ExportFn, Records};
 use quorate_consensus_api::{Failure, GroupId, StateMachine};
+use serde::{Deserialize, Serialize};
 
 use crate::directory_lock::DirectoryLock;
 use crate::host_disk::HostDisk;
@@ -58,12 +59,35 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
         range: KeyRange,
         bytes_max: usize,
     ) -> Result<(Spool, u32), Failure>;
+
+    /// Runs `migration` in a temporary database, and returns the pages of the result.
+    fn migrate(&self, migration: Migration, bytes_max: usize) -> Result<Vec<EncodedPage>, Failure>;
+}
+
+/// The conversion of a page to a later version of the user's state machine.
+///
+/// A database migrates only the rows that it has when its version rises, so it must not receive an
+/// older page afterwards. A temporary database applies the page at its own version instead, and
+/// then an empty batch at the later version, which runs the user's migration.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Migration {
+    /// The command of the page.
+    pub(crate) page: Bytes,
+    /// A range that contains the keys of the page.
+    pub(crate) range: KeyRange,
+    /// The version of the page.
+    pub(crate) from: u32,
+    /// The version of the result.
+    pub(crate) to: u32,
+    /// The log time at which the page is applied, in milliseconds since the Unix epoch.
+    pub(crate) time_ms: u64,
 }
 
 /// A [`Page`](crate::Page) with its command encoded.
 pub(crate) struct EncodedPage {
     pub(crate) command: Bytes,
-    /// The version of the user's state machine that the command needs.
+    /// The version of the user's state machine that the command needs. A shard raises it to the
+    /// version of its database.
     pub(crate) version: u32,
     pub(crate) next: Option<Key>,
 }

@@ -11,7 +11,7 @@ use crate::image::{Image, Spool};
 use crate::impediment::Impediment;
 use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
-use crate::shard::backend::{EncodedPage, PageError};
+use crate::shard::backend::{EncodedPage, Migration, PageError};
 use crate::shard::import::Import;
 use crate::shard::metadata::Metadata;
 use crate::shard::responses::Responses;
@@ -92,6 +92,9 @@ pub(crate) trait AnyShard {
     /// Returns the version of the user's state machine that the members have agreed on.
     fn version(&self) -> u32;
 
+    /// Returns the version of the user's state machine that this host runs.
+    fn program_version(&self) -> u32;
+
     /// Returns [`Partition::stuck_locks`].
     fn stuck_locks(&self, now: LogTime) -> u64;
 
@@ -125,6 +128,9 @@ pub(crate) trait AnyShard {
         bytes_max: usize,
     ) -> Result<Option<EncodedPage>, PageError>;
 
+    /// Returns the work that converts a page to a later version. The state must be on disk.
+    fn migrate(&self, migration: Migration, bytes_max: usize) -> Deferred<Vec<EncodedPage>>;
+
     /// Takes a consistent view of the served keys, and returns the work that writes their image.
     /// Returns `None` if the shard serves no keys.
     fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure>;
@@ -133,7 +139,7 @@ pub(crate) trait AnyShard {
     fn is_empty(&self, span: &Span) -> Deferred<bool>;
 
     /// Returns the work that checks whether the received chunks of the import `id` can be restored
-    /// as `image`. `Load` would stop all replicas otherwise.
+    /// as `image`. `Load` would stop all replicas otherwise, or accept pages of an older version.
     fn check_import(&self, id: u64, image: &Image) -> Deferred<()>;
 }
 
@@ -144,6 +150,10 @@ impl<S: Partition> AnyShard for Shard<S> {
 
     fn version(&self) -> u32 {
         self.version
+    }
+
+    fn program_version(&self) -> u32 {
+        self.state.machine_version()
     }
 
     fn stuck_locks(&self, now: LogTime) -> u64 {
@@ -228,7 +238,7 @@ impl<S: Partition> AnyShard for Shard<S> {
         bytes_max: usize,
     ) -> Result<Option<EncodedPage>, PageError> {
         let Storage::Disk(view) = &self.storage else {
-            return Err(Failure("the state is in memory".to_owned()).into());
+            return Err(in_memory().into());
         };
         if let Source::SealedFor(_) = source {
             self.metadata
@@ -236,10 +246,28 @@ impl<S: Partition> AnyShard for Shard<S> {
         }
         let page = view.disk().page(&self.state, &range, bytes_max)?;
         if view.is_current() {
-            Ok(page)
+            Ok(page.map(|page| EncodedPage {
+                version: page.version.max(self.version),
+                ..page
+            }))
         } else {
             Err(Failure("the keys have changed".to_owned()).into())
         }
+    }
+
+    fn migrate(&self, migration: Migration, bytes_max: usize) -> Deferred<Vec<EncodedPage>> {
+        let Storage::Disk(view) = &self.storage else {
+            return Deferred::of(|| Err(in_memory()));
+        };
+        let disk = view.shared_disk();
+        Deferred::of(move || {
+            let Migration { from, to, .. } = migration;
+            disk.migrate(migration, bytes_max).map_err(|failure| {
+                Failure(format!(
+                    "a page cannot be migrated from version {from} to version {to}: {failure}"
+                ))
+            })
+        })
     }
 
     fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure> {
@@ -287,16 +315,25 @@ impl<S: Partition> AnyShard for Shard<S> {
     }
 
     fn check_import(&self, id: u64, image: &Image) -> Deferred<()> {
-        let (
-            Storage::Memory(memory),
-            Some(Import::Receiving {
-                id: receiving,
-                tally,
-                chunks,
-            }),
-        ) = (&self.storage, &self.metadata.import)
+        let Some(Import::Receiving {
+            id: receiving,
+            tally,
+            chunks,
+        }) = &self.metadata.import
         else {
             return Deferred::of(|| Ok(()));
+        };
+        let Storage::Memory(memory) = &self.storage else {
+            // The version never falls, so no page was applied at a later version than the present.
+            let checked = if tally.chunks == 0 || self.version <= image.version {
+                Ok(())
+            } else {
+                Err(Failure(format!(
+                    "its pages were not migrated from version {} to version {}; abort the restore, upgrade the client and all hosts, and restore again",
+                    image.version, self.version
+                )))
+            };
+            return Deferred::of(|| checked);
         };
         let is_complete = *receiving == id && *tally == image.tally();
         let mut state = (memory.empty)();
@@ -309,6 +346,10 @@ impl<S: Partition> AnyShard for Shard<S> {
             state.restore_at(version, &mut ChunkReader::new(chunks))
         })
     }
+}
+
+fn in_memory() -> Failure {
+    Failure("the state is in memory".to_owned())
 }
 
 /// Restores a snapshot into the empty `state`, and drops the keys outside `range`.

@@ -44,8 +44,8 @@ struct ShardDatabase<S> {
     own: Mutex<OwnState>,
     /// The metadata of the last commit. Readers use it, so that they do not wait for a transaction.
     published: Mutex<Published>,
-    /// Number of transactions that may have withdrawn keys. It rises before such a transaction is
-    /// committed.
+    /// Number of transactions that may have withdrawn or migrated keys. It rises before such a
+    /// transaction is committed.
     changes: AtomicU64,
 }
 
@@ -75,11 +75,16 @@ pub(super) struct DiskView<S> {
     changes: u64,
 }
 
+/// Returns the user's database.
+pub(crate) fn of<S: Partition>(state: &S) -> Result<Arc<dyn Database<S>>, Failure> {
+    state
+        .database()
+        .ok_or_else(|| Failure("the state is not on disk".to_owned()))
+}
+
 /// Returns the shard whose database is that of `state`.
 pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Shard<S>, Failure> {
-    let user = state
-        .database()
-        .ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
+    let user = of(&state)?;
     let own = OwnState::load(&*user)?.unwrap_or_default();
     let published = Mutex::new(own.published(0));
     let database = ShardDatabase {
@@ -106,7 +111,7 @@ pub(crate) fn is_unused<S: Partition>(state: &S) -> bool {
 }
 
 impl<S: Partition> DiskView<S> {
-    /// Returns false if a transaction may have withdrawn keys since this view was taken.
+    /// Returns false if a transaction may have withdrawn or migrated keys since this view was taken.
     pub(super) fn is_current(&self) -> bool {
         let mut is_current = self.database.changes.load(Ordering::SeqCst) == self.changes;
         is_current |= mutated("shard/read-during-release");
@@ -269,7 +274,8 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
                 }
                 .apply(command)
             })?;
-            changes.fetch_add(withdraws_keys.into(), Ordering::SeqCst);
+            let outdates_views = withdraws_keys || version != old_version;
+            changes.fetch_add(outdates_views.into(), Ordering::SeqCst);
             let mut buckets: Vec<u32> = own.responses.take_changed_buckets().collect();
             if mutated("shard/buckets-not-stored") {
                 buckets.clear();

@@ -301,7 +301,8 @@ fn restore_cancelled_at_any_time_can_be_repeated() {
                 .timeout(timeout, actor.partitions.restore(bytes))
                 .await
         });
-        matches!(result, Some(Ok(_)))
+        // The last step of a cancelled attempt may still take effect.
+        matches!(result, Some(Ok(_) | Err(Error::AlreadyRestored)))
     });
     assert!(attempts > Some(3), "{attempts:?}");
     assert_eq!(rows(&mut world), expected);
@@ -325,7 +326,11 @@ fn restore_aborted_leaves_empty_cluster_and_completed_keeps_later_writes() {
     world.run_ok_on(1, async |actor| actor.partitions.split("m").await);
     expected.get_mut(&b"p"[..]).unwrap().push(0);
     assert!(matches!(abort(&mut world), Err(Error::Failed { .. })));
-    restore(&mut world, &backup.bytes).unwrap();
+    let repeated = restore(&mut world, &backup.bytes);
+    assert!(
+        matches!(repeated, Err(Error::AlreadyRestored)),
+        "{repeated:?}"
+    );
     assert_eq!(rows(&mut world), expected);
 }
 

@@ -14,6 +14,7 @@ use quorate_node::{Host, OnDisk};
 use tempfile::TempDir;
 
 use super::disk_table::{DiskCommand, DiskTable};
+use super::versions::program_version;
 use crate::image::Image;
 use crate::router::Router;
 use crate::shard::once::{OnceOutcome, RequestId};
@@ -57,7 +58,9 @@ impl Storage for Memory {
 
 impl Storage for Disk {
     fn open<E: Engine>(host: &Host<(), E>, directory: &Path) -> PartitionsBuilder<Self, (), E> {
-        Partitions::open_on_disk(host, directory, DiskTable::open).unwrap()
+        let version = program_version(host.id());
+        let open = move |directory: &Path| DiskTable::open_with_version(directory, version);
+        Partitions::open_on_disk(host, directory, open).unwrap()
     }
 
     fn command(append: Append) -> DiskCommand {

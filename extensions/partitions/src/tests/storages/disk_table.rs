@@ -14,11 +14,14 @@ use redb::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::versions::{CENTS, EUROS};
 use crate::tests::table::{Append, Lookup, Rows, Table};
 use crate::{DiskPartition, Key, KeyRange, Page, Partition};
 
 const ROWS: TableDefinition<&[u8], Vec<u64>> = TableDefinition::new("rows");
 const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
+/// Has a row once the values are cents.
+const IS_MIGRATED: TableDefinition<(), ()> = TableDefinition::new("is_migrated");
 
 /// The key that no page can hold while the key has exactly one value.
 pub(crate) const OVERSIZED_KEY: &str = "o-oversized";
@@ -36,10 +39,18 @@ pub(crate) enum DiskCommand {
 pub(crate) struct DiskTable {
     database: Database,
     file: KillableFile,
+    program_version: u32,
 }
 
 impl DiskTable {
     pub(crate) fn open(directory: &Path) -> Result<Self, DiskError> {
+        Self::open_with_version(directory, EUROS)
+    }
+
+    pub(super) fn open_with_version(
+        directory: &Path,
+        program_version: u32,
+    ) -> Result<Self, DiskError> {
         let path = directory.join("table.redb");
         let is_new = !path.exists();
         let mut options = File::options();
@@ -55,9 +66,14 @@ impl DiskTable {
             let transaction = database.begin_write()?;
             transaction.open_table(ROWS)?;
             transaction.open_table(RECORDS)?;
+            transaction.open_table(IS_MIGRATED)?;
             transaction.commit()?;
         }
-        Ok(Self { database, file })
+        Ok(Self {
+            database,
+            file,
+            program_version,
+        })
     }
 
     pub(crate) fn rows(&self, range: &KeyRange) -> Result<Rows, DiskError> {
@@ -73,6 +89,27 @@ impl Drop for DiskTable {
     fn drop(&mut self) {
         *self.file.0.lock().unwrap() = None;
     }
+}
+
+/// Converts all values from euros to cents, and drops the rows of 0 euros, unless that was done.
+fn migrate(transaction: &WriteTransaction) -> Result<(), DiskError> {
+    if transaction
+        .open_table(IS_MIGRATED)?
+        .insert((), ())?
+        .is_some()
+    {
+        return Ok(());
+    }
+    let mut table = transaction.open_table(ROWS)?;
+    table.retain(|_, euros| euros != [0])?;
+    let rows = table
+        .iter()?
+        .map(|row| row.map(|it| (it.0.value().to_vec(), it.1.value())));
+    for (key, euros) in rows.collect::<Result<Vec<_>, _>>()? {
+        let cents: Vec<u64> = euros.iter().map(|value| value * 100).collect();
+        table.insert(&*key, cents)?;
+    }
+    Ok(())
 }
 
 fn execute(transaction: &WriteTransaction, command: DiskCommand) -> Result<usize, DiskError> {
@@ -106,6 +143,9 @@ impl DiskStateMachine for DiskTable {
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut transaction = self.database.begin_write()?;
         transaction.set_durability(Durability::None)?;
+        if batch.version() >= CENTS {
+            migrate(&transaction)?;
+        }
         for (key, value) in batch.apply(|_, command| execute(&transaction, command))? {
             transaction.open_table(RECORDS)?.insert(key, &*value)?;
         }
@@ -123,16 +163,21 @@ impl DiskStateMachine for DiskTable {
 
     fn export(&self) -> Result<Export, DiskError> {
         let rows = self.rows(&KeyRange::all())?;
+        let marks = self.database.begin_read()?.open_table(IS_MIGRATED)?;
+        let is_migrated = marks.get(())?.is_some();
         Ok(Export::new(move |directory| {
             let copy = Self::open(directory)?;
             let transaction = copy.database.begin_write()?;
+            if is_migrated {
+                migrate(&transaction)?;
+            }
             execute(&transaction, DiskCommand::Insert(rows))?;
             Ok(transaction.commit()?)
         }))
     }
 
     fn machine_version(&self) -> u32 {
-        1
+        self.program_version
     }
 }
 

@@ -6,7 +6,11 @@ mod cluster;
 mod database;
 mod disk_reserve;
 pub(crate) mod disk_table;
+mod migrations;
+mod prices;
+mod restore_slips;
 mod shutdown;
+mod versions;
 
 use std::ops::Range;
 
