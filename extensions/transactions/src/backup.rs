@@ -58,26 +58,33 @@ impl Table {
     ///
     /// The cluster may have any number of hosts, and any partitions. Ranges are first split at the
     /// backup's boundaries, and spread over the hosts. No partition serves until the table has as
-    /// many keys as the backup. The call can be repeated, also after it has succeeded.
+    /// many keys as the backup.
+    ///
+    /// The history of the table begins with the restore. Reads at earlier timestamps fail with
+    /// [`Collected`](crate::Error::Collected), and earlier transaction names with
+    /// [`Forgotten`](crate::Error::Forgotten).
     ///
     /// The restore does not check the types of the values.
     ///
     /// # Errors
-    /// [`Error::Failed`] if the table has data. After [`Error::Incomplete`], repeat the call, or
-    /// call [`abort_restore`](Self::abort_restore).
+    /// [`Error::Failed`] if the table has data. [`Error::AlreadyRestored`] if an earlier call has
+    /// succeeded. After [`Error::Incomplete`], repeat the call, or call
+    /// [`abort_restore`](Self::abort_restore).
     pub async fn restore_verified(
         &self,
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<(), Error> {
-        self.restore_with_outcome(summary, backup).await.map(drop)
+        self.restore_with_outcome(summary, backup)
+            .await?
+            .require_now()
     }
 
     /// Restores a backup like [`restore_verified`](Self::restore_verified), and returns whether an
     /// earlier call had restored it already.
     ///
     /// # Errors
-    /// As for [`restore_verified`](Self::restore_verified).
+    /// As for [`restore_verified`](Self::restore_verified), except for [`Error::AlreadyRestored`].
     pub async fn restore_with_outcome(
         &self,
         summary: &Summary,
@@ -228,17 +235,15 @@ impl RestoreTarget for TableRestore<'_> {
     /// The number of keys.
     type Loaded = u64;
 
-    async fn stop(&self) -> Result<Restored, Error> {
+    async fn stop(&self) -> Result<Option<Restored>, Error> {
         let id = self.summary.id();
         let timestamp = timestamp_of(self.summary)?;
-        let load = self.table.bulk_load(id);
-        retry(|| load.begin(timestamp)).await.map_err(refusal)?;
-        let is_finished = retry(|| self.table.coordinator().is_load_finished(id)).await;
-        Ok(if is_finished.map_err(Error::after_failed_step)? {
-            Restored::Earlier
-        } else {
-            Restored::Now
-        })
+        let coordinator = self.table.coordinator();
+        let begun = retry(|| coordinator.begin_restore(id, timestamp)).await;
+        begun.map_err(refusal)?;
+        let is_finished = retry(|| coordinator.is_load_finished(id)).await;
+        let is_finished = is_finished.map_err(Error::after_failed_step)?;
+        Ok(is_finished.then_some(Restored::Earlier))
     }
 
     async fn load(

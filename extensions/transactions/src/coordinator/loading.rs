@@ -10,7 +10,7 @@ use quorate_partitions::KeyRange;
 
 use crate::coordinator::{ByGroup, Coordinator};
 use crate::error::Error;
-use crate::protocol::{Keys, LoadAction, Refusal, Reply, Step, TRANSACTION_BYTES_MAX};
+use crate::protocol::{Keys, Limits, LoadAction, Refusal, Reply, Step, TRANSACTION_BYTES_MAX};
 use crate::range::RangePart;
 use crate::time::HybridTime;
 
@@ -30,15 +30,41 @@ impl Coordinator {
     /// Stops all partitions from serving, and advances their clocks to `timestamp`. Aborts the load
     /// if a partition refuses it.
     pub(crate) async fn begin_load(&self, id: u64, timestamp: HybridTime) -> Result<(), Error> {
-        let deadline = self.deadline();
-        self.wait_for(timestamp, deadline).await?;
         // The partitions of another cluster have accepted the timestamp, so it is exempt from
-        // `clock_ahead_max`. This coordinator observes the timestamp only afterwards, so that a
-        // rejected load does not move its clock.
+        // `clock_ahead_max`.
         let mut limits = self.config.limits();
         if !self.config.clock_bound_wait {
             limits.clock_ahead_max_ms = u64::MAX;
         }
+        self.begin_load_within(limits, id, timestamp).await
+    }
+
+    /// Begins the load of a backup that is consistent at `timestamp`. The clocks advance to the
+    /// present, because the old table has issued later timestamps, at which it had another state.
+    pub(crate) async fn begin_restore(&self, id: u64, timestamp: HybridTime) -> Result<(), Error> {
+        // A partition that has finished the load serves, and its transaction names must not expire.
+        let has_served = match self.step_load(id, LoadAction::CheckAbort).await {
+            Ok(()) => false,
+            Err(Error::Refused { .. }) => true,
+            Err(error) => return Err(error),
+        };
+        let now = self.now();
+        if has_served || now.wall() <= timestamp.wall() {
+            return self.begin_load(id, timestamp).await;
+        }
+        self.begin_load_within(self.config.limits(), id, now).await
+    }
+
+    /// Begins a load whose `timestamp` must be within `limits`. This coordinator observes the
+    /// timestamp only afterwards, so that a rejected load does not move its clock.
+    async fn begin_load_within(
+        &self,
+        limits: Limits,
+        id: u64,
+        timestamp: HybridTime,
+    ) -> Result<(), Error> {
+        let deadline = self.deadline();
+        self.wait_for(timestamp, deadline).await?;
         let send = |action: fn(HybridTime) -> LoadAction| {
             let step = move |RangePart { keys, .. }| Step::Load {
                 keys,

@@ -26,7 +26,11 @@ const BACKUP_HOSTS: [u64; 2] = [1, HOSTS];
 pub(super) type Results = Vec<Result<Duration, Error>>;
 
 /// Takes a backup into an output that accepts 16 bytes for each `pause`.
-async fn take(app: &App, process: &Process, pause: Duration) -> Result<(Summary, Vec<u8>), Error> {
+pub(super) async fn take(
+    app: &App,
+    process: &Process,
+    pause: Duration,
+) -> Result<(Summary, Vec<u8>), Error> {
     let (to, mut from) = duplex(16);
     let receive = async {
         let mut bytes = Vec::new();
@@ -41,7 +45,7 @@ async fn take(app: &App, process: &Process, pause: Duration) -> Result<(Summary,
 }
 
 /// Returns the list of each key in a backup. A key that occurs twice has its values twice.
-fn lists_in(backup: &[u8]) -> Lists {
+pub(super) fn lists_in(backup: &[u8]) -> Lists {
     let mut entries = Vec::new();
     let mut reader = block_on(Reader::open(backup)).unwrap();
     while let Some((_, record)) = block_on(reader.next()).unwrap() {
@@ -161,7 +165,11 @@ fn backups_under_random_faults_keep_properties() {
     assert!(backups > 0);
 }
 
-fn restore(world: &mut World, summary: &Summary, bytes: &[u8]) -> Result<Restored, Error> {
+pub(super) fn restore(
+    world: &mut World,
+    summary: &Summary,
+    bytes: &[u8],
+) -> Result<Restored, Error> {
     let summary = summary.clone();
     let bytes = Cursor::new(bytes.to_vec());
     world.on(2, async move |app| {
@@ -171,7 +179,7 @@ fn restore(world: &mut World, summary: &Summary, bytes: &[u8]) -> Result<Restore
     })
 }
 
-fn append_to_all(world: &mut World, number: u32) {
+pub(super) fn append_to_all(world: &mut World, number: u32) {
     let keys: Vec<u8> = (0..KEYS).collect();
     world.on(1, async move |app| {
         Plan::appending(number, &keys)

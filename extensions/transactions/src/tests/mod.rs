@@ -16,6 +16,7 @@ mod memory;
 mod model;
 mod progress;
 mod remote;
+mod restore_slips;
 mod scans;
 mod scripted;
 mod segment_rotation;

@@ -413,6 +413,23 @@ async fn remote_restore_needs_permission_to_administer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_repeated_after_keys_were_deleted_is_an_error() {
+    let source = start().await;
+    let target = start().await;
+    let mut backup = Vec::new();
+    let old = &source[0].table;
+    let new = &target[0].table;
+    let put = old.transact(async |transaction| transaction.put("a", 1_u64));
+    put.await.unwrap();
+    old.backup(&mut backup).await.unwrap();
+    new.restore(Cursor::new(&backup)).await.unwrap();
+    let delete = new.transact(async |transaction| transaction.delete("a"));
+    delete.await.unwrap();
+    let error = new.restore(Cursor::new(&backup)).await.unwrap_err();
+    assert!(error.to_string().contains("restored earlier"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_resolution_of_locks_needs_permission_to_administer() {
     let members = start().await;
     let writer = connect(&members, Permission::Write).await;
