@@ -7,7 +7,7 @@ use futures::future::join;
 use quorate_durable::internal::{PIECE_BYTES, store_paced};
 use quorate_partitions::backup::{Error, Restored, Summary};
 use quorate_program::{Explain, Explanation};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::fs::File;
 use tokio::io::duplex;
 
@@ -91,8 +91,12 @@ pub(super) async fn restore(
             "No restore of this backup is in progress. The partitions have none of its data.",
         );
     }
+    if cluster.options.json {
+        let mut json = json_of(&summary, file);
+        json["was_loaded"] = json!(restored == Some(Restored::Now));
+        return print(&format!("{json}\n")).map_err(Failure::after_change);
+    }
     let done = match restored {
-        _ if cluster.options.json => "",
         Some(Restored::Earlier) => {
             "Nothing was loaded: this backup was restored earlier, and the writes since then are kept.\n"
         }
@@ -102,38 +106,33 @@ pub(super) async fn restore(
 }
 
 async fn verify(from: &mut WithProgress<File>, file: &Path) -> Result<Summary, Explanation> {
-    Summary::verify(from).await.map_err(|error| match error {
-        Error::File(quorate::backup::BackupError::NotABackup) => {
-            let remedy = "`quorate backup --check` reads the backup of a single group";
-            error
-                .explain()
-                .with_context(name_of(file))
-                .with_remedy(remedy)
-        }
-        error => error.explain().with_context(name_of(file)),
-    })
+    let verified = Summary::verify(from).await;
+    verified.map_err(|error| error.explain().with_context(name_of(file)))
 }
 
 /// Returns a backup's metadata as the output of a command.
 fn description(summary: &Summary, file: &Path, options: &Options) -> String {
-    let file = file.display().to_string();
-    if !options.json {
-        return format!(
-            "{}: {}",
-            printable(&file),
-            printable_lines(&summary.to_string())
-        );
+    if options.json {
+        return format!("{}\n", json_of(summary, file));
     }
-    let json = json!({
-        "file": file,
+    format!(
+        "{}: {}",
+        printable(&file.display().to_string()),
+        printable_lines(&summary.to_string())
+    )
+}
+
+fn json_of(summary: &Summary, file: &Path) -> Value {
+    json!({
+        "file": file.display().to_string(),
         "cluster": summary.cluster,
         "service": summary.service,
+        "version": summary.version(),
         "taken_at_ms": summary.taken_at.0,
         "is_table": summary.is_table(),
         "partitions": summary.spans.len(),
         "keys": summary.keys,
         "data_bytes": summary.data_bytes,
         "checksum": format!("{:08x}", summary.checksum),
-    });
-    format!("{json}\n")
+    })
 }

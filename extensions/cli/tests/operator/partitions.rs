@@ -306,7 +306,11 @@ async fn backup_under_load_and_split_restores_equal_sum_on_other_size() {
         json_error(&source.endpoint(), &restore, "empty").await,
         (1, false)
     );
-    assert_eq!(json_output(&target.endpoint(), &restore).await, summary);
+    for was_loaded in [true, false] {
+        let mut expected = summary.clone();
+        expected["was_loaded"] = was_loaded.into();
+        assert_eq!(json_output(&target.endpoint(), &restore).await, expected);
+    }
     assert_eq!(
         balances(&restored).await.iter().sum::<i64>(),
         100 * i64::from(ACCOUNTS)
