@@ -57,7 +57,7 @@ const SLIPS: [(&str, Slip); 7] = [
         it.expect_refusal(it.right, "abort");
         let id = it.other.summary.id();
         it.target.on(1, async move |app| {
-            app.table.bulk_load(id).abort().await.unwrap()
+            app.table.bulk_load(id).abort().await.unwrap();
         });
         it.expect(Restored::Now);
     }),
