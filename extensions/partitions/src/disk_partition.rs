@@ -26,10 +26,10 @@ use crate::partition::Partition;
 ///    partition stores its range and its exactly-once responses under the highest keys.
 /// 5. **Stable pages.** Old variants of the page command stay in the command type, because logs and
 ///    backups contain them.
-/// 6. **Versioned pages.** All pages have the schema of their database, or of the later version that
-///    [`version_needed`](quorate_node::DiskStateMachine::version_needed) returns for each. A migration
-///    converts the state of each key by itself, and keeps the key: a restore, a split or a recovery
-///    may run it on a single page, in a temporary database.
+/// 6. **Versioned pages.** All pages have the schema of their database, or of the later version
+///    that [`version_needed`](quorate_node::DiskStateMachine::version_needed) returns for each. A
+///    migration converts the state of each key by itself, and keeps the key: a restore, a split or
+///    a recovery may run it on a single page, in a temporary database.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot be partitioned on disk",
     note = "implement `DiskPartition` for it: `keys`, `query_keys`, `copy_range` and `delete_range`"

@@ -138,8 +138,8 @@ pub enum Error {
         /// The cause.
         reason: String,
     },
-    /// An earlier call has restored this backup, and all partitions serve. **Nothing was loaded, and
-    /// clients may have changed the data since.**
+    /// An earlier call has restored this backup, and all partitions serve. **Nothing was loaded,
+    /// and clients may have changed the data since.**
     AlreadyRestored,
 }
 

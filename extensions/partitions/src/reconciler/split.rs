@@ -4,9 +4,9 @@
 //! So this *upper half* is in a group's log at all times.
 //!
 //! A split on disk is *abandoned* if a page cannot be encoded, if a host has no disk space for the
-//! upper half, or if the sender is upgraded before the other hosts: the new group declines the upper
-//! half, the old group unseals it, and the map drops the new group. Routers also try the new group,
-//! so the old group must not unseal while the new group may still open.
+//! upper half, or if the sender is upgraded before the other hosts: the new group declines the
+//! upper half, the old group unseals it, and the map drops the new group. Routers also try the new
+//! group, so the old group must not unseal while the new group may still open.
 //!
 //! A database must apply each page at exactly the version of that page. So pages are sent in the
 //! version of the sender's program: the new group refuses them until it has agreed on that version,

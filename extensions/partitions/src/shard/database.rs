@@ -111,7 +111,8 @@ pub(crate) fn is_unused<S: Partition>(state: &S) -> bool {
 }
 
 impl<S: Partition> DiskView<S> {
-    /// Returns false if a transaction may have withdrawn or migrated keys since this view was taken.
+    /// Returns false if a transaction may have withdrawn or migrated keys since this view was
+    /// taken.
     pub(super) fn is_current(&self) -> bool {
         let mut is_current = self.database.changes.load(Ordering::SeqCst) == self.changes;
         is_current |= mutated("shard/read-during-release");

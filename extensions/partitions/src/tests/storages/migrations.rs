@@ -67,7 +67,8 @@ fn restore_of_migrated_backup_keeps_values<S: Storage>() {
     assert_eq!(target.rows(), all_at(500));
 }
 
-/// A replica that cannot start keeps the old group from agreeing on the version that the new group has.
+/// A replica that cannot start keeps the old group from agreeing on the version that the new group
+/// has.
 fn split_of_group_with_older_version_migrates<S: Storage>() {
     let mut cluster = StorageSimulation::<S>::with_euros(3);
     let until = cluster.world.sim.now() + 20 * SECOND;
