@@ -120,7 +120,6 @@ pub(super) fn launch<E: Engine>(
     let (cluster, initial_members) =
         check_cluster(cluster, node, &members, joins, group_setup.as_ref())?;
     let mut identity = new_identity(cluster, node, E::NAME, group_setup.as_ref())?;
-    let seed = config.seed.map_or_else(random_u64, Ok)?;
     let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
     let group = group_setup
         .as_ref()
@@ -172,7 +171,7 @@ pub(super) fn launch<E: Engine>(
         initial_members,
         snapshot,
         now: clock.now(),
-        seed,
+        seed: config.seed.map_or_else(random_u64, Ok)?,
         config: config.clone(),
         is_hosted: group.is_some_and(|group| group != 0),
         engine: engine.map_or_else(E::Options::default, |options| *options),
@@ -181,6 +180,8 @@ pub(super) fn launch<E: Engine>(
     reconciliation.run(&mut replica, &applier)?;
     replica.continue_lineage(group_setup.as_ref().and_then(|setup| setup.lineage));
     replica.set_snapshot_bytes(snapshot_bytes);
+    // A restored node that lists peers must ask them before it bootstraps alone.
+    replica.connections_changed(clock.now(), &transport.peers());
     replica.attach_erased(&mut applier, snapshots.is_available())?;
     save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
     transport.attach(&identity)?;
