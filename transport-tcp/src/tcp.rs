@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 
 use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{
-    Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
-    TransportError, TransportEvent,
+    Address, ConnectionState, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId,
+    Transport, TransportError, TransportEvent,
 };
 use quorate_lock::{ignore_poison, lock};
 use quorate_net::{Dialer, Incoming, Resolver, Secret, SharedDialer, TcpDialer};
@@ -387,7 +387,17 @@ impl Transport for Tcp {
 
     fn peers(&self) -> Vec<PeerConnection> {
         match &*self.stage() {
-            Stage::Bound(_) => Vec::new(),
+            Stage::Bound(peers) => {
+                let untried = |(peer, address): (NodeId, &str)| PeerConnection {
+                    peer,
+                    address: address.into(),
+                    reach: ConnectionState::Untried,
+                    calls: false,
+                    refusal: None,
+                };
+                let others = peers.iter().filter(|(peer, _)| *peer != self.me);
+                others.map(untried).collect()
+            }
             Stage::Attached(links) => links.connections(),
         }
     }

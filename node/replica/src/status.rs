@@ -150,7 +150,12 @@ impl Status {
         // The other members are running, and reject this process as a duplicate of its node.
         let mut refusals = unreachable.clone().filter_map(|peer| peer.refusal.as_ref());
         let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
-        let is_bootstrapped = self.last > Index::ZERO || members.store(node).is_some();
+        // A restored log begins with entries, but records no store before the bootstrap.
+        let is_restored = self.last == self.snapshot
+            && self.generation == Generation::ZERO
+            && members.members().all(|it| members.store(it).is_none());
+        let is_bootstrapped =
+            (self.last > Index::ZERO && !is_restored) || members.store(node).is_some();
         let unreachable: Vec<String> = unreachable
             .map(|peer| describe(peer, !is_bootstrapped))
             .collect();
@@ -166,6 +171,9 @@ impl Status {
                 "the cluster is not bootstrapped yet: all initial members must run and connect once; start {}",
                 unreachable.join(", ")
             ),
+            (false, true) if self.last > Index::ZERO => "the cluster is not bootstrapped yet: its initial members are about to connect, or \
+                              were restored with different states or lists of members; the node's problems name the cause"
+                .to_owned(),
             (false, true) => "the cluster is not bootstrapped yet: its initial members are about to connect, or were started with \
                               different lists of members"
                 .to_owned(),

@@ -64,6 +64,8 @@ pub(crate) struct Bootstrap<O> {
     /// A node whose list of initial members differs: its list lacks this node, or this node's list
     /// lacks that node.
     differs: Option<NodeId>,
+    /// An initial member that runs a cluster which began with another state than this restored log.
+    pub(super) unrestored: Option<NodeId>,
     /// The time of the next round of queries.
     query_at: Time,
     query_interval: Duration,
@@ -132,6 +134,7 @@ impl<O: Clone> Bootstrap<O> {
             saving: None,
             bootstrapped_by: None,
             differs: None,
+            unrestored: None,
             query_interval: setup.timing.heartbeat,
             warn_at,
             last_warning: String::new(),
@@ -214,7 +217,7 @@ impl<O: Clone> Bootstrap<O> {
 
     /// Returns the warning that explains why this node cannot vote yet, with the remedy.
     /// `mismatched` have a different initial state.
-    fn warning_text(&self, mismatched: &[NodeId]) -> String {
+    pub(super) fn warning_text(&self, mismatched: &[NodeId]) -> String {
         let initial_ids = names(self.initial().voters());
         if !mismatched.is_empty() && self.continuation.is_some() {
             return format!(
@@ -261,6 +264,23 @@ impl<O: Clone> Bootstrap<O> {
         )
     }
 
+    /// Returns the time until which the listed peers may respond, if this node is the only initial
+    /// member of a restored cluster.
+    pub(super) fn lone_restore_wait(&self) -> Option<Time> {
+        let is_restored =
+            self.summary.snapshot_index() > Index::ZERO && self.continuation.is_none();
+        let is_alone = self.initial().voters().len() == 1;
+        (is_restored && is_alone).then(|| self.setup.now + self.setup.timing.election_timeout_max)
+    }
+
+    /// Returns why a restored log waits, once that has lasted an election timeout. A health check
+    /// cannot tell, because it takes a log with entries for that of a running cluster.
+    pub(super) fn cause_of_restored_wait(&self) -> Option<String> {
+        let is_restored = self.summary.snapshot_index() > Index::ZERO;
+        let is_waiting = !self.last_warning.is_empty() && !self.waits_for().is_empty();
+        (is_restored && is_waiting).then(|| self.warning_text(&[]))
+    }
+
     pub(crate) fn deadline(&self) -> Time {
         if self.saving.is_some() {
             Time::MAX
@@ -274,6 +294,7 @@ impl<O: Clone> Bootstrap<O> {
     fn record_response(&mut self, member: NodeId, store: StoreId, hello: Hello) {
         if self.initial().is_voter(member) {
             self.differs = self.differs.filter(|other| *other != member); // the node was restarted
+            self.unrestored = self.unrestored.filter(|other| *other != member);
             self.responded.insert(member, Response { store, hello });
         }
     }
@@ -296,6 +317,7 @@ impl<O: Clone> Bootstrap<O> {
 impl<O: Clone> Members<O> {
     /// Continues the bootstrap, if one is in progress. Returns the decision once it is made.
     pub(crate) fn continue_bootstrap(&mut self, cx: &mut Context) -> Option<BootstrapDecision> {
+        let must_wait = self.awaits_listed_peers(cx);
         let bootstrap = self
             .bootstrap
             .as_mut()
@@ -316,6 +338,7 @@ impl<O: Clone> Members<O> {
         };
         let was_ready = bootstrap.is_ready;
         bootstrap.is_ready = initial.is_some() && bootstrap.are_all_bootstrapping();
+        let initial = initial.filter(|_| !must_wait);
         let decision = initial.and_then(|members| bootstrap.decision(&cx.identity, members));
         if bootstrap.is_ready && !was_ready {
             let responded: Vec<_> = bootstrap
@@ -335,15 +358,15 @@ impl<O: Clone> Members<O> {
             }
         }
         if decision.is_none() {
-            self.retry_bootstrap(&mismatched, cx);
+            self.retry_bootstrap(cx);
         }
         decision
     }
 
-    /// Queries the other initial members again, and warns the operator about the wait. `mismatched`
-    /// have a different initial state.
-    fn retry_bootstrap(&mut self, mismatched: &[NodeId], cx: &mut Context) {
+    /// Queries the other initial members again, and warns the operator about the wait.
+    fn retry_bootstrap(&mut self, cx: &mut Context) {
         let is_substitute = self.stores.is_substitute();
+        let obstacle = self.bootstrap_obstacle(cx);
         let Some(bootstrap) = &mut self.bootstrap else {
             return;
         };
@@ -357,7 +380,7 @@ impl<O: Clone> Members<O> {
             // Members that have responded may have completed the bootstrap by now. They report that
             // when queried.
             asked.extend(bootstrap.responded.keys());
-            let warning = bootstrap.warning_text(mismatched);
+            let warning = obstacle.unwrap_or_else(|| bootstrap.warning_text(&[]));
             if bootstrap.last_warning != warning && self.stores.own_refusal().is_none() {
                 bootstrap.last_warning.clone_from(&warning);
                 cx.warn(if is_substitute {
@@ -483,6 +506,9 @@ impl<O: Clone> Members<O> {
                 bootstrap.record_response(from, store, hello);
             }
             StoreVerdict::KnownBy(known) => {
+                if foreign.is_some() && bootstrap.initial().is_voter(from) {
+                    bootstrap.unrestored = Some(from);
+                }
                 self.own_store_refused(from, store, known, effective, cx);
             }
             StoreVerdict::Awaited => return true,

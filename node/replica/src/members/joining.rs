@@ -65,7 +65,7 @@ impl<O: Clone> WatchedMembers<O> {
     }
 
     /// Records that the bootstrap has started the engine with `members`.
-    pub(crate) fn engine_started(&mut self, members: &Membership, cx: &Context) {
+    pub(crate) fn engine_started(&mut self, members: &Membership, cx: &mut Context) {
         let node = log_field(cx.identity.node);
         let cluster_id = cx
             .origin
@@ -85,6 +85,7 @@ impl<O: Clone> WatchedMembers<O> {
                 "all initial members are known: the cluster is bootstrapped"
             );
         }
+        self.query_listed_peers(members, cx);
         self.removal.begin(members.clone());
         self.before_log.set_initial_members(members.clone());
     }

@@ -12,6 +12,7 @@ pub(crate) mod handshake;
 pub(crate) mod joining;
 pub(crate) mod leaderless;
 pub(crate) mod learners;
+mod other_clusters;
 pub(crate) mod readmission;
 pub(crate) mod removal;
 pub(crate) mod state_before_log;
@@ -26,6 +27,7 @@ use quorate_consensus_api::{Identity, LogSummary, Membership, NodeId, SnapshotMa
 use self::admin_requests::AdminRequests;
 use self::bootstrap::Bootstrap;
 use self::handshake::{FormerStores, Handshakes};
+use self::other_clusters::OtherClusters;
 use self::removal::RemovalDetector;
 use self::state_before_log::StateBeforeLog;
 use self::stores::StoreGuard;
@@ -46,6 +48,7 @@ pub(crate) struct Members<O> {
     pub(crate) before_log: StateBeforeLog,
     handshakes: Handshakes,
     former_stores: FormerStores,
+    other_clusters: OtherClusters,
     /// Set during the bootstrap. Meanwhile the engine may be read, but gets no events.
     bootstrap: Option<Box<Bootstrap<O>>>,
     pub(crate) versions: Versions,
@@ -70,6 +73,7 @@ impl<O> Members<O> {
             before_log: StateBeforeLog::recover(summary),
             handshakes: Handshakes::default(),
             former_stores: FormerStores::default(),
+            other_clusters: OtherClusters::default(),
             bootstrap,
             versions: Versions::new(config.manual_finalize),
         }

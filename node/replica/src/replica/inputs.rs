@@ -318,6 +318,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         report
             .problems
             .extend(self.rollback.problems(wall, effective, cx));
+        report
+            .problems
+            .extend(self.members.cluster_problems(wall, effective, cx));
         let conditions = &mut findings.conditions;
         conditions.extend(self.log.disk_condition(now, &cx.config));
         conditions.extend(self.frame_limit.conditions(now, &cx.config));

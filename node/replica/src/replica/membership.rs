@@ -81,7 +81,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.cx.is_hosted {
             self.engine.campaign_early(self.cx.now, false);
         }
-        self.members.engine_started(&members, &self.cx);
+        self.members.engine_started(&members, &mut self.cx);
         self.out.apply.push(ApplyWork::Bootstrapped(members));
         self.step(Event::Applied(self.apply.queue.applied()));
     }

@@ -43,9 +43,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             TransportEvent::Connected(peer) => {
                 self.members.versions.peer_connected(now);
-                if self
-                    .members
-                    .lacks_handshake(peer, self.engine.membership(), &self.cx)
+                let effective = self.engine.membership();
+                if self.members.lacks_handshake(peer, effective, &self.cx)
+                    || self.members.is_listed_only(peer, effective, &self.cx)
                 {
                     self.members.query_store(peer, &mut self.cx);
                 }
@@ -399,6 +399,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 "node {from} sent an invalid frame: its hello is cut short"
             ));
         };
+        if let Some(hello) = hello.filter(|_| !self.cx.is_hosted) {
+            self.members.record_cluster(from, &hello);
+        }
         if let PeerMessage::StoreVerdict { asked, verdict } = *message
             && let Some(hello) = hello
         {

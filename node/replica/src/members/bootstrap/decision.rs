@@ -30,7 +30,7 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     /// Returns the initial members whose initial state differs from this node's state.
-    pub(super) fn with_other_state(&self) -> Vec<NodeId> {
+    pub(in crate::members) fn with_other_state(&self) -> Vec<NodeId> {
         if mutated("node/any-initial-state") {
             return Vec::new();
         }

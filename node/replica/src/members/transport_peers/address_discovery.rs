@@ -60,6 +60,11 @@ impl AddressDiscovery {
         !self.known.is_empty()
     }
 
+    /// Returns the peers whose address the transport has.
+    pub(crate) fn listed_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.known.keys().copied()
+    }
+
     /// Returns the connected peers.
     pub(crate) fn connected_peers(&self) -> impl Iterator<Item = NodeId> {
         self.reachable.iter().copied()
