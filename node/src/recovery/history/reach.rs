@@ -18,6 +18,17 @@ pub(crate) struct Reach {
 impl Reach {
     /// Reads the entries of `history` between its base and `until`. Blocks.
     pub(crate) fn of(history: &mut dyn History, until: Until) -> Result<Self, HistoryError> {
+        let info = history.info();
+        if info.is_local && !matches!(until, Until::Position(_)) {
+            let end = ChangePosition::after_entry(info.last);
+            let cause =
+                "the backup was taken without a majority, so it may lack acknowledged writes";
+            return Err(HistoryError::Unreachable {
+                cause: cause.to_owned(),
+                ranges: vec![(end, end)],
+                remedy: Some("use another backup".to_owned()),
+            });
+        }
         let base = history.base(until)?;
         let mut time = base.time();
         let mut kept = entries_until(&mut *history, base.index(), until);
