@@ -188,6 +188,7 @@ pub mod inspect;
 #[doc(hidden)]
 pub mod internal;
 mod io_thread;
+mod location;
 mod log;
 mod owner;
 mod reader;

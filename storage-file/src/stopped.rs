@@ -22,7 +22,7 @@ use crate::log::FileLog;
 use crate::reader::FileReader;
 use crate::snapshots::{FileSnapshots, SnapshotDirectory, directory_name};
 use crate::startup::{set_aside, validation};
-use crate::{recovery, replacement, restore_mark, snapshots};
+use crate::{location, recovery, replacement, restore_mark, snapshots};
 
 const READ_ONLY: StorageError = StorageError::Unsupported {
     what: "this log is open only for reading",
@@ -44,7 +44,8 @@ pub struct StoppedLog {
 
 impl StoppedLog {
     /// Returns the directory of the log that belongs to `path`: `path` itself or, if only that
-    /// holds a log, its subdirectory `log`. Returns `None` if neither holds a log.
+    /// holds a log, its subdirectory `log`, or the directory that its file `wal-dir` names. Returns
+    /// `None` if none of them holds a log.
     pub fn locate(path: &Path) -> Option<PathBuf> {
         let is_log_file = |name: &str| {
             [identity::FILE, replacement::NEXT, restore_mark::FILE].contains(&name)
@@ -59,7 +60,8 @@ impl StoppedLog {
         };
         // The snapshots remain of a log that was lost or set aside.
         let holds_snapshots = |path: &&PathBuf| path.join(snapshots::DIRECTORY).is_dir();
-        let paths = [path.to_owned(), path.join(SUBDIRECTORY)];
+        let mut paths = vec![path.to_owned(), path.join(SUBDIRECTORY)];
+        paths.extend(location::candidates(path));
         paths
             .iter()
             .find(holds_log)
