@@ -182,13 +182,9 @@ impl Survivor {
         machine: S,
     ) -> Result<S, OfflineError> {
         let destination = Destination::begin(&member.directory, None)?;
-        let new = (member.node, destination.mark.open_log()?);
-        let accepted = parse_store(loss_accepted_of);
-        let machine = self
-            .log
-            .unsafe_bootstrap(&member.cluster, new, accepted, machine)
-            .await?;
-        destination.finish().map(|()| machine)
+        destination
+            .recover_with(self, member, loss_accepted_of, machine)
+            .await
     }
 
     /// Recovers from a lost quorum, for a tool that lacks the state machine.
@@ -215,6 +211,27 @@ impl Survivor {
 }
 
 impl Destination {
+    /// Creates the log of `member` with all entries of `survivor`, and returns `machine` with that
+    /// state.
+    ///
+    /// # Errors
+    /// [`OfflineError`] with the cause.
+    pub async fn recover_with<S: StateMachine>(
+        self,
+        survivor: &Survivor,
+        member: &NewMember,
+        loss_accepted_of: &str,
+        machine: S,
+    ) -> Result<S, OfflineError> {
+        let new = (member.node, self.mark.open_log()?);
+        let accepted = parse_store(loss_accepted_of);
+        let log = &survivor.log;
+        let machine = log
+            .unsafe_bootstrap(&member.cluster, new, accepted, machine)
+            .await?;
+        self.finish().map(|()| machine)
+    }
+
     /// Creates the log of `member` with all entries of `survivor`, and without the state machine.
     ///
     /// # Errors
