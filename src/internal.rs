@@ -23,4 +23,4 @@ pub use crate::offline::{
     source::RestoreSource,
 };
 #[cfg(feature = "file")]
-pub use quorate_storage_file::internal::shell_word;
+pub use quorate_storage_file::internal::{LOG_LOCATION, RestoreMark, shell_word};

@@ -1,7 +1,7 @@
 //! [`Destination`]: the directory that a restore or a recovery fills.
 
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf, absolute};
 
 use quorate_consensus_api::{GroupId, StateMachine, StorageError};
 use quorate_node::EngineKind;
@@ -11,7 +11,7 @@ use quorate_storage_file::internal::RestoreMark;
 
 use crate::offline::database::DatabaseCopy;
 use crate::offline::error::OfflineError;
-use crate::offline::files::{NewDirectories, check_empty, check_empty_except};
+use crate::offline::files::{NewDirectories, check_empty, check_empty_except, remove_file};
 use crate::offline::new_member::NewMember;
 
 /// The directory of a new log, with the directory of its state on disk.
@@ -23,6 +23,8 @@ use crate::offline::new_member::NewMember;
 pub struct Destination {
     pub(super) mark: RestoreMark,
     database: Option<DatabaseCopy>,
+    /// The files outside of the log that belong to the result.
+    other_files: Vec<PathBuf>,
     on_drop: OnDrop,
     _directories: NewDirectories,
 }
@@ -58,7 +60,7 @@ impl Destination {
         Ok(destination)
     }
 
-    /// Marks the directory `log` like [`begin`](Self::begin). It is `data` or a subdirectory of
+    /// Marks the directory `log` like [`begin`](Self::begin). It is the log of the data directory
     /// `data`, which must have no other files.
     ///
     /// # Errors
@@ -69,11 +71,39 @@ impl Destination {
         database: Option<&DatabaseCopy>,
     ) -> Result<Self, OfflineError> {
         // `begin` judges an existing log, and the files of an interrupted attempt.
-        if StoppedLog::locate(data).as_deref() != Some(log) {
+        let holds_log = |directory| {
+            let found = StoppedLog::locate(directory);
+            found.is_some_and(|found| absolute(found).ok() == absolute(log).ok())
+        };
+        if !holds_log(data) {
             check_empty_except(data, log)?;
+        }
+        if !holds_log(log) {
             check_empty(log)?;
         }
         Self::begin(log, database)
+    }
+
+    /// Makes `file` a part of the result, which the caller writes before the log. Removes the file
+    /// of an interrupted attempt.
+    ///
+    /// # Errors
+    /// [`OfflineError`] if the file cannot be removed.
+    pub fn include(&mut self, file: PathBuf) -> Result<(), OfflineError> {
+        remove_file(&file)?;
+        self.other_files.push(file);
+        Ok(())
+    }
+
+    /// Leaves the state directory empty, because the log holds the whole state.
+    pub fn omit_database(&mut self) {
+        self.database = None;
+    }
+
+    /// Unlocks the directory, and leaves the mark, which a later attempt takes over.
+    #[cfg(feature = "client")]
+    pub(super) fn leave_marked(mut self) {
+        self.on_drop = OnDrop::Nothing;
     }
 
     /// Locks `directory` for the restore of its log, or of its `group`, and checks `database`.
@@ -87,6 +117,7 @@ impl Destination {
         Ok(Self {
             mark: RestoreMark::lock(directory, group)?,
             database: database.cloned(),
+            other_files: Vec::new(),
             on_drop: OnDrop::Nothing,
             _directories: directories,
         })
@@ -102,8 +133,8 @@ impl Destination {
         let Some(database) = &self.database else {
             return Ok(self.mark.set(&[])?);
         };
-        let state = std::path::absolute(&database.to)
-            .map_err(StorageError::io("cannot find", &database.to))?;
+        let state =
+            absolute(&database.to).map_err(StorageError::io("cannot find", &database.to))?;
         let state = state.as_os_str().as_bytes();
         if self.mark.read()?.as_deref() == Some(state) {
             database.remove_copy()?;
@@ -185,6 +216,10 @@ impl Drop for Destination {
         if self.on_drop != OnDrop::Nothing
             && self.mark.remove_log().is_ok()
             && self.on_drop == OnDrop::LogAndMark
+            && self
+                .other_files
+                .iter()
+                .all(|file| remove_file(file).is_ok())
         {
             let _ = self.mark.remove();
         }

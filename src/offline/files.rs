@@ -12,19 +12,16 @@ use crate::offline::error::OfflineError;
 
 /// Checks that `directory` is missing or empty. Hidden files and the `lost+found` of a mounted
 /// volume do not count.
-///
-/// # Errors
-/// [`OfflineError`] with the name of a file in the directory.
-pub fn check_empty(directory: &Path) -> Result<(), OfflineError> {
+pub(super) fn check_empty(directory: &Path) -> Result<(), OfflineError> {
     check_empty_except(directory, directory)
 }
 
-/// Checks `directory` like [`check_empty`], but ignores its subdirectory `ignored`.
+/// Checks `directory` like [`check_empty`], but ignores the subdirectory that leads to `ignored`.
 pub(super) fn check_empty_except(directory: &Path, ignored: &Path) -> Result<(), OfflineError> {
     let counts = |name: &OsString| {
         name != "lost+found"
             && !name.as_encoded_bytes().starts_with(b".")
-            && directory.join(name) != ignored
+            && !ignored.starts_with(directory.join(name))
     };
     match names_in(directory)?.into_iter().filter(counts).min() {
         None => Ok(()),
@@ -70,6 +67,14 @@ pub(super) fn copy_tree(
         io::copy(&mut original, &mut copy).and_then(|_| quorate_durable::sync_all(&copy))
     });
     copied.map_err(StorageError::io("cannot copy to", to))
+}
+
+/// Removes a file, if it exists.
+pub(super) fn remove_file(path: &Path) -> Result<(), StorageError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(StorageError::io("cannot remove", path)),
+    }
 }
 
 /// Removes a directory with its content, if it exists.

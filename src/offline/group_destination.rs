@@ -6,7 +6,7 @@ use quorate_consensus_api::{
     ClusterName, GroupId, Identity, Incarnation, LogStorage, NodeId, StorageError, StoreId,
 };
 use quorate_node::NewCluster;
-use quorate_node::internal::{History, HistoryInfo, NewLog, Restore, Until};
+use quorate_node::internal::{History, NewLog, Restore, Until};
 use quorate_storage_file::internal::{is_log_file, snapshot_group};
 use quorate_storage_file::{FileLogConfig, SharedFileLog, StoppedLog};
 
@@ -48,21 +48,6 @@ impl GroupDestination {
     /// Returns the name of the host's cluster.
     pub fn cluster(&self) -> &str {
         self.identity.cluster.as_str()
-    }
-
-    /// Checks that `source` is not known to be of another group, or of another cluster.
-    pub(super) fn check_source(&self, source: &HistoryInfo) -> Result<(), OfflineError> {
-        let found = source.group.unwrap_or(self.group);
-        if (source.cluster.as_str(), found) == (self.cluster(), self.group) {
-            return Ok(());
-        }
-        let problem = format!(
-            "keeps its group {} of cluster {}, because the source is of group {found} of cluster {}; name a source of the same group",
-            self.group,
-            self.cluster(),
-            source.cluster
-        );
-        Err(OfflineError::directory(&self.host, problem))
     }
 
     /// Replaces the group's log with the state that `history` had at `until`. Returns the directory

@@ -13,15 +13,12 @@
 //! | need | function |
 //! |---|---|
 //! | restore a backup into a directory | [`restore`] |
-//! | restore it without the state machine | [`restore_unchecked`] |
 //! | restore it into your own storage | [`restore_backup`](crate::backup::restore_backup) |
-//! | restore it from an operator's upload | `backup::RestoreListener` |
+//! | restore an operator's upload into a directory | `restore_upload` |
 //! | recover from a survivor's directory | [`Survivor::unsafe_bootstrap`] |
 //! | recover from it without the state machine | [`Survivor::unsafe_bootstrap_deferred`] |
 //! | recover from a survivor in your own storage | [`UnsafeRecovery`](crate::admin::UnsafeRecovery) |
 //! | restore the state before a position or a time | [`restore_until`] |
-//! | restore it without the state machine | [`restore_until_deferred`] |
-//! | restore it into one group of a host | [`restore_group_until`] |
 //! | move a stopped cluster to another engine | [`change_member_engine`] |
 //!
 //! The functions that take the state machine detect an unreadable state, or the backup of another
@@ -59,6 +56,8 @@ pub(crate) mod replay_commands;
 pub(crate) mod source;
 mod survivor;
 mod until;
+#[cfg(feature = "client")]
+mod upload;
 
 use quorate_node::internal::OpenBackupInternals;
 pub use quorate_node::internal::{
@@ -67,16 +66,17 @@ pub use quorate_node::internal::{
 pub use quorate_node::internal::{
     Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, Step,
 };
-use quorate_node::{BackupInfo, EngineKind, OpenBackup};
+use quorate_node::{EngineKind, OpenBackup};
 
 pub use self::database::DatabaseCopy;
 pub use self::engine_change::{EngineChange, change_member_engine};
 pub use self::error::OfflineError;
-pub use self::files::check_empty;
 pub use self::new_member::NewMember;
 pub use self::replay::{ReplayBuilder, replay};
 pub use self::survivor::Survivor;
-pub use self::until::{restore_group_until, restore_until, restore_until_deferred};
+pub use self::until::restore_until;
+#[cfg(feature = "client")]
+pub use self::upload::restore_upload;
 use crate::StateMachine;
 
 /// The engines of this build.
@@ -104,7 +104,8 @@ pub fn engine_named(name: &str) -> Option<EngineKind> {
 ///
 /// # Errors
 /// [`OfflineError`] with the fault of the backup or of the directory. The files that were created
-/// are removed again.
+/// are removed again. A backup that was [taken without a majority](crate::backup::BackupInfo::is_local)
+/// is refused. To accept it, pass its position to [`restore_until`].
 pub async fn restore<S: StateMachine>(
     backup: OpenBackup,
     engine: EngineKind,
@@ -112,21 +113,4 @@ pub async fn restore<S: StateMachine>(
     machine: S,
 ) -> Result<S, OfflineError> {
     restore_until(backup.history(), Until::End, engine, member, machine).await
-}
-
-/// Restores a backup into a data directory, for a tool that lacks the state machine.
-///
-/// All checksums are verified. If the service cannot read the state, the node refuses to start.
-/// Nothing checks that the service has the same commands. Returns the description of the backup,
-/// with its checksum.
-///
-/// # Errors
-/// As for [`restore`].
-pub async fn restore_unchecked(
-    backup: OpenBackup,
-    engine: EngineKind,
-    member: &NewMember,
-) -> Result<BackupInfo, OfflineError> {
-    restore_until_deferred(backup.history(), Until::End, engine, member, None).await?;
-    Ok(backup.into_info())
 }

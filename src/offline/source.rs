@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use quorate_consensus_api::internal::{Explain, Explanation};
-use quorate_consensus_api::{ChangePosition, GroupId, NodeId, StateMachine};
+use quorate_consensus_api::{GroupId, NodeId, StateMachine};
 use quorate_node::internal::{
     Archive, History, HistoryInfo, Loss, OpenBackupInternals, ServiceSignature, Until,
 };
@@ -110,16 +110,6 @@ impl RestoreSource {
         service: Option<&ServiceSignature>,
     ) -> Result<Loss, Explanation> {
         let until = until.unwrap_or_default();
-        let info = self.info();
-        if info.is_local && !matches!(until, Until::Position(_)) {
-            let name = &self.name;
-            let cause =
-                format!("{name} was taken without a majority, so it may lack acknowledged writes");
-            return Err(Explanation::new(cause).with_remedy(format!(
-                "use another backup, or accept that with --until {}",
-                ChangePosition::after_entry(info.last)
-            )));
-        }
         let mut check = || {
             if let Some(service) = service {
                 self.history.base(until)?.check_service(service)?;

@@ -48,6 +48,14 @@ impl RestoreMark {
         })
     }
 
+    /// Checks that the log in `directory` has no mark. Takes no lock.
+    ///
+    /// # Errors
+    /// [`StorageError`] with the remedy for an incomplete restore.
+    pub fn check(directory: &Path) -> Result<(), StorageError> {
+        check_log(directory)
+    }
+
     /// Returns the content of the mark, or `None` if the mark is not set.
     ///
     /// # Errors

@@ -12,8 +12,9 @@ use std::error::Error;
 use quorate::backup::RestoreListener;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
+use quorate::offline::{NewMember, restore_upload};
 use quorate::{
-    ApplyContext, FileLog, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde,
+    ApplyContext, FileLog, Node, NodeId, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde,
 };
 use quorate_status_page::{PagePassword, StatusPageConfig};
 use serde::{Deserialize, Serialize};
@@ -63,17 +64,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // Keep this secret from clients: with it they could pose as a member and write anything.
     let peer_secret = Secret::from_file("members.secret")?;
     let password = PagePassword::from_file("page.secret")?;
-    let log = || FileLog::open(format!("{cluster}/{id}"));
+    let data = format!("{cluster}/{id}");
     let mut state = Counter::default();
-    if let [_, old_cluster] = mode {
+    if let [_, old] = mode {
         let listener = RestoreListener::open(clients(id), cluster, access.clone()).await?;
-        state = listener
-            .begin::<Raft, _, _>(old_cluster, [1, 2, 3], id, log, Counter::default)
-            .await;
+        let member = NewMember::new(cluster, NodeId(id), [1, 2, 3].map(NodeId), &data);
+        state = restore_upload::<Raft, _>(listener, old, &member, Counter::default).await?;
     }
     let builder = Node::builder(cluster, id, [1, 2, 3], state)
         .engine::<Raft>()
-        .storage(log()?)
+        .storage(FileLog::open(&data)?)
         .transport(
             Tcp::bind(id, &[1, 2, 3, 4, 5].map(|id| (id, peers(id))))
                 .await?

@@ -58,31 +58,30 @@ pub(crate) struct Settings {
 /// Prints what the survivor holds and what may be lost. Creates the new member's directory if the
 /// operator has accepted the loss.
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
+    // Opening the survivor reads its whole log, so the new directory gets its mark first.
+    let destination = settings.begin(options)?;
     let survivor = open(&settings.directory, options).await?;
-    let is_group = options.group.is_some_and(|group| group != 0);
-    if settings.until.is_some() || is_group || settings.new.replace_in_host.is_some() {
-        return recover_until(survivor, settings, options).await;
+    if settings.until.is_some() || is_group(options) || settings.new.replace_in_host.is_some() {
+        return recover_until(survivor, destination, settings, options).await;
     }
     let json = describe(&survivor);
     let description = printable_lines(&survivor.to_string());
-    let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
+    let (Some(destination), Some(into), Some(accepted)) =
+        (destination, &settings.new.into, &settings.accept_loss_of)
+    else {
         let description = description + &stop_advice(&survivor, settings);
-        let remedy = etcd_remedy(&survivor, None);
+        let remedy = etcd_remedy(settings, None);
         let remedy = remedy.unwrap_or_else(|| acceptance_flags(&survivor));
         return print_nothing_done(&description, &remedy, json, options);
     };
-    check_not_of_etcd(&survivor, None)?;
+    check_not_of_etcd(settings, None)?;
     let (log, state) = settings.layout(&survivor, into, options)?;
     let engine = survivor.engine();
     let last = survivor.log().last().0;
     let member = settings
         .new
         .member(survivor.cluster(), &log, survivor.node())?;
-    let database = state.as_ref().map(|(from, to)| DatabaseCopy::new(from, to));
-    let destination = Destination::begin_within(into, &log, database.as_ref());
-    let recovering = destination
-        .map_err(Explanation::from)?
-        .recover(&survivor, &member, accepted);
+    let recovering = destination.recover(&survivor, &member, accepted);
     recovering.await.map_err(Explanation::from)?;
     let state = state.as_ref().map(|(_, to)| to.as_path());
     let group = survivor.group().map(|group| format!(" --group {group}"));
@@ -117,19 +116,20 @@ async fn open(directory: &Path, options: &Options) -> Result<Survivor, Explanati
 /// Prints what a recovery up to `--until` loses, and recovers if the operator has accepted that.
 async fn recover_until(
     survivor: Survivor,
+    destination: Option<Destination>,
     settings: &Settings,
     options: &Options,
 ) -> Result<(), Failure> {
     let host = settings.new.replace_in_host.as_ref();
     let target = host.or(settings.new.into.as_ref());
     let (Some(target), Some(accepted), false) =
-        (target, &settings.accept_loss_of, is_of_etcd(&survivor))
+        (target, &settings.accept_loss_of, is_of_etcd(settings))
     else {
         let (loss, description, json) = find_loss(&survivor, settings)?;
         if target.is_some() {
-            check_not_of_etcd(&survivor, Some(&loss))?;
+            check_not_of_etcd(settings, Some(&loss))?;
         }
-        let remedy = etcd_remedy(&survivor, Some(&loss));
+        let remedy = etcd_remedy(settings, Some(&loss));
         let remedy = remedy.unwrap_or_else(|| complete_command(&survivor, &loss, settings));
         return print_nothing_done(&printable_lines(&description), &remedy, json, options);
     };
@@ -141,7 +141,7 @@ async fn recover_until(
     let copied = state.as_ref().filter(|_| survivor.log().needs_database());
     let database = copied.map(|(from, to)| DatabaseCopy::new(from, to));
     let state = state.as_ref().map(|(_, to)| to.as_path());
-    if host.is_some() {
+    let Some(mut destination) = destination else {
         return replace_in_host(
             survivor,
             target,
@@ -151,13 +151,14 @@ async fn recover_until(
             options,
         )
         .await;
+    };
+    if database.is_none() {
+        destination.omit_database();
     }
     let engine = survivor.engine();
     let member = settings
         .new
         .member(survivor.cluster(), &log, survivor.node())?;
-    let destination = Destination::begin_within(target, &log, database.as_ref());
-    let destination = destination.map_err(Explanation::from)?;
     let (loss, description, json) = find_loss(&survivor, settings)?;
     until::print_description(&description, options)?;
     let command = recover_command(&settings.directory, survivor.group(), loss.from);
@@ -277,8 +278,8 @@ fn print_nothing_done(
 }
 
 /// Returns how `quorate-etcd` recovers its own directory, or `None` for any other directory.
-fn etcd_remedy(survivor: &Survivor, loss: Option<&Loss>) -> Option<String> {
-    is_of_etcd(survivor).then(|| match loss {
+fn etcd_remedy(settings: &Settings, loss: Option<&Loss>) -> Option<String> {
+    is_of_etcd(settings).then(|| match loss {
         // `--force-new-cluster` would keep the commands that the operator wants to undo.
         Some(loss) => format!(
             "run `quorate-etcd restore` on it with --until {} --bump-revision 1000000000 --mark-compacted, and a new --data-dir",
@@ -288,11 +289,11 @@ fn etcd_remedy(survivor: &Survivor, loss: Option<&Loss>) -> Option<String> {
     })
 }
 
-fn check_not_of_etcd(survivor: &Survivor, loss: Option<&Loss>) -> Result<(), Explanation> {
-    let Some(remedy) = etcd_remedy(survivor, loss) else {
+fn check_not_of_etcd(settings: &Settings, loss: Option<&Loss>) -> Result<(), Explanation> {
+    let Some(remedy) = etcd_remedy(settings, loss) else {
         return Ok(());
     };
-    let directory = survivor.directory().display();
+    let directory = settings.directory.display();
     let cause = format!("{directory} belongs to quorate-etcd, which has its own recovery");
     Err(Explanation::new(cause).with_remedy(remedy))
 }
@@ -334,32 +335,56 @@ impl Settings {
         commands_of_others(member, &command, into, "--id")
     }
 
+    /// Marks the directory of `--into`, if that is given.
+    fn begin(&self, options: &Options) -> Result<Option<Destination>, Explanation> {
+        let Some(into) = &self.new.into else {
+            return Ok(None);
+        };
+        // Opening the survivor reports a missing log.
+        let old_log = StoppedLog::locate(&self.directory).unwrap_or_else(|| self.directory.clone());
+        let (log, state) = self.directories(&old_log, into, options);
+        let database = state.map(|(from, to)| DatabaseCopy::new(from, to));
+        let destination = Destination::begin_within(into, &log, database.as_ref())?;
+        Ok(Some(destination))
+    }
+
     /// Returns the directory of the new log, and the directories of a state on disk. `into` gets
-    /// the layout of the service, or else that of the survivor's directory.
+    /// the layout of the service, or else that of the survivor, whose log is in `old_log`.
+    fn directories(
+        &self,
+        old_log: &Path,
+        into: &Path,
+        options: &Options,
+    ) -> (PathBuf, Option<StateDirectories>) {
+        let log = match (options.service, old_log.file_name()) {
+            (Some(service), _) => service.log_directory(into),
+            // The survivor's log is in a subdirectory of its data directory.
+            (None, Some(name)) if old_log != self.directory => into.join(name),
+            _ => into.to_owned(),
+        };
+        let data = match options.service {
+            Some(service) => service.data_directory(old_log),
+            None => &self.directory,
+        };
+        let usual_state = data.join(STATE);
+        let has_usual_state = !is_group(options) && DatabaseCopy::holds_database(&usual_state);
+        let state = match (&self.state, &self.state_into) {
+            (Some(from), Some(to)) => Some((from.clone(), to.clone())),
+            _ if has_usual_state => Some((usual_state, into.join(STATE))),
+            _ => None,
+        };
+        (log, state)
+    }
+
+    /// Returns the [`directories`](Self::directories), unless they lack a database that `survivor`
+    /// needs.
     fn layout(
         &self,
         survivor: &Survivor,
         into: &Path,
         options: &Options,
     ) -> Result<(PathBuf, Option<StateDirectories>), Explanation> {
-        let log = match (options.service, survivor.directory().file_name()) {
-            (Some(service), _) => service.log_directory(into),
-            // The survivor's log is in a subdirectory of its data directory.
-            (None, Some(name)) if survivor.directory() != self.directory => into.join(name),
-            _ => into.to_owned(),
-        };
-        let data = match options.service {
-            Some(service) => service.data_directory(survivor.directory()),
-            None => &self.directory,
-        };
-        let usual_state = data.join(STATE);
-        let is_group = survivor.group().is_some_and(|group| group != GroupId::ZERO);
-        let has_usual_state = !is_group && DatabaseCopy::holds_database(&usual_state);
-        let state = match (&self.state, &self.state_into) {
-            (Some(from), Some(to)) => Some((from.clone(), to.clone())),
-            _ if has_usual_state => Some((usual_state, into.join(STATE))),
-            _ => None,
-        };
+        let (log, state) = self.directories(survivor.directory(), into, options);
         if state.is_none() && survivor.log().needs_database() {
             let cause = format!(
                 "{} holds only the log of a state on disk",
@@ -391,9 +416,15 @@ fn describe_error(error: &OfflineError) -> Explanation {
 
 /// Returns whether the survivor is a member of `quorate-etcd`, whose directory holds more than the
 /// log.
-fn is_of_etcd(survivor: &Survivor) -> bool {
-    survivor.directory().ends_with("log")
-        && survivor.directory().with_file_name(ETCD_ORIGIN).exists()
+fn is_of_etcd(settings: &Settings) -> bool {
+    let directory = &settings.directory;
+    directory.join(ETCD_ORIGIN).exists()
+        || (directory.ends_with("log") && directory.with_file_name(ETCD_ORIGIN).exists())
+}
+
+/// Returns whether `--group` names a group other than 0.
+fn is_group(options: &Options) -> bool {
+    options.group.is_some_and(|group| group != 0)
 }
 
 /// Returns the survivor's identity and log position as a JSON object.

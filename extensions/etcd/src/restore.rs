@@ -3,14 +3,13 @@
 
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 
 use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
 use quorate::internal::{Destination, RestoreSource, ServiceSignature, byte_size};
-use quorate::offline::{NewMember, Until, check_empty, replay};
+use quorate::offline::{NewMember, Until, replay};
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_consensus_api::ClusterName;
 use quorate_etcd::{
@@ -37,26 +36,26 @@ pub async fn restore(
     let given = Origin::from_flags(settings)?;
     let existed = settings.data.exists();
     let directory = DataDirectory::open(data, &settings.log)?;
-    let is_repeated = directory.restoring().exists();
-    if !is_repeated {
-        check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
-    }
-    // The interrupted attempt may have had another --wal-dir.
-    if !is_repeated || !wal_directory::is_own(data, &settings.log) {
-        check_empty(&settings.log).map_err(|error| format!("--wal-dir: {error}"))?;
-    }
-    let restore = Restore {
-        file,
-        settings,
-        flags,
-        given,
-        directory: &directory,
-    };
-    let state = restore.run().await.inspect_err(|_| {
-        // The mark stays with a file that cannot be removed, and after an interrupted attempt.
-        if directory.discard_restore().is_ok() && !is_repeated {
-            let _ = fs::remove_file(directory.restoring());
+    let restored = async {
+        let mut destination = Destination::begin_within(data, &settings.log, None)?;
+        for file in directory.files() {
+            destination.include(file)?;
         }
+        wal_directory::check(data, &settings.log)?;
+        let backup = tempfile::tempfile_in(data);
+        let restore = Restore {
+            file,
+            settings,
+            flags,
+            given,
+            directory: &directory,
+            backup: backup
+                .map_err(|error| format!("cannot write to {}: {error}", data.display()))?,
+        };
+        let state = restore.run(destination).await?;
+        Ok::<_, Explanation>((restore, state))
+    };
+    let (restore, state) = restored.await.inspect_err(|_| {
         if !existed {
             let _ = fs::remove_dir(data);
         }
@@ -83,14 +82,13 @@ struct Restore<'a> {
     /// The origin according to the flags.
     given: Origin,
     directory: &'a DataDirectory,
+    /// A file without a name, which an interruption does not leave behind.
+    backup: File,
 }
 
 impl Restore<'_> {
     /// Fills the directory, and returns the restored state.
-    async fn run(&self) -> Result<State, Explanation> {
-        drop(self.create_backup()?);
-        self.directory.discard_restore()?;
-        wal_directory::check(&self.settings.data, &self.settings.log)?;
+    async fn run(&self, destination: Destination) -> Result<State, Explanation> {
         match self.flags.until {
             None if !self.file.is_dir() => match self.convert() {
                 Err(_) if self.is_plain_backup().await => self.convert_past_state(Until::End)?,
@@ -104,11 +102,9 @@ impl Restore<'_> {
         if self.flags.revision_bump > 0 {
             self.bump_revision().await?;
         }
-        let (origin, state) = self.create_log(&self.directory.log()).await?;
+        let origin = self.origin().await?;
         self.directory.save_origin(&origin)?;
-        fs::remove_file(self.directory.restoring()).map_err(|error| self.write_error(&error))?;
-        self.directory.sync()?;
-        Ok(state)
+        Ok(self.create_log(destination, &origin).await?)
     }
 
     fn warn(&self, warnings: &[String]) {
@@ -186,7 +182,9 @@ impl Restore<'_> {
         let log = self.directory.new_log();
         let amount = self.flags.revision_bump;
         let cluster = self.describe_backup().await?.cluster;
-        let (_, mut state) = self.create_log(&log).await?;
+        let _ = fs::remove_dir_all(&log); // of an interrupted attempt
+        let destination = Destination::begin(&log, None).map_err(|error| error.to_string())?;
+        let mut state = self.create_log(destination, &self.origin().await?).await?;
         fs::remove_dir_all(&log).map_err(|error| self.write_error(&error))?;
         state
             .bump_revision(amount)
@@ -202,52 +200,51 @@ impl Restore<'_> {
             .map_err(|error| self.write_error(&error))
     }
 
-    /// Creates the member's log at `path` from the backup. Returns the member's origin and the
-    /// state.
-    async fn create_log(&self, path: &Path) -> Result<(Origin, State), String> {
+    /// Returns the member's origin in the cluster that begins with the backup.
+    async fn origin(&self) -> Result<Origin, String> {
         let info = self.describe_backup().await?;
-        let origin = self.given.restored(info.cluster.as_str(), info.checksum);
+        Ok(self.given.restored(info.cluster.as_str(), info.checksum))
+    }
+
+    /// Creates the member's log in `destination` from the backup, and returns the state.
+    async fn create_log(&self, destination: Destination, origin: &Origin) -> Result<State, String> {
         let member = NewMember::new(
             &origin.cluster,
             origin.id,
             origin.members.iter().map(|(id, _)| *id),
-            path,
+            &self.settings.log,
         );
         let engine = match self.settings.engine {
             EngineChoice::Raft => EngineKind::of::<Raft>(),
             EngineChoice::MultiPaxos => EngineKind::of::<MultiPaxos>(),
             EngineChoice::Paxos => EngineKind::of::<Paxos>(),
         };
-        let opened = OpenBackup::open(self.open_backup().await?).await;
+        let opened = OpenBackup::open(self.open_backup()?).await;
         let source = RestoreSource::backup(self.file.display().to_string(), opened)?;
-        let destination = Destination::begin(path, None).map_err(|error| error.to_string())?;
         let restoring = source.restore(Until::End, destination, engine, &member, State::default());
-        let state = restoring.await?;
-        Ok((origin, state))
+        Ok(restoring.await?)
     }
 
-    /// Creates or truncates the backup. Its name is durable before a log exists, because it marks
-    /// the restore as incomplete.
+    /// Truncates the backup.
     fn create_backup(&self) -> Result<BufWriter<File>, String> {
-        // The file contains password hashes.
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(self.directory.restoring());
-        let file = file.map_err(|error| self.write_error(&error))?;
-        self.directory.sync().map(|()| BufWriter::new(file))
+        let truncated = self.backup.set_len(0);
+        truncated.map_err(|error| self.write_error(&error))?;
+        self.rewound_backup().map(BufWriter::new)
     }
 
-    async fn open_backup(&self) -> Result<tokio::fs::File, String> {
-        tokio::fs::File::open(self.directory.restoring())
-            .await
-            .map_err(|error| self.write_error(&error))
+    fn open_backup(&self) -> Result<tokio::fs::File, String> {
+        self.rewound_backup().map(tokio::fs::File::from_std)
+    }
+
+    /// Returns a handle of the backup. All handles share one position.
+    fn rewound_backup(&self) -> Result<File, String> {
+        let rewound = (&self.backup).rewind();
+        let handle = rewound.and_then(|()| self.backup.try_clone());
+        handle.map_err(|error| self.write_error(&error))
     }
 
     async fn describe_backup(&self) -> Result<BackupInfo, String> {
-        BackupInfo::read(self.open_backup().await?)
+        BackupInfo::read(self.open_backup()?)
             .await
             .map_err(|error| self.snapshot_error(&error))
     }

@@ -8,8 +8,9 @@ use std::path::Path;
 use quorate_durable::Access;
 use quorate_program::Explanation;
 
-/// The file in the data directory that names the log's directory, if that is elsewhere.
-pub const RECORD: &str = "wal-dir";
+/// The file in the data directory that names the log's directory, if that is elsewhere. The
+/// recovery commands follow it.
+pub const RECORD: &str = quorate::internal::LOG_LOCATION;
 
 /// Checks that the log of the data directory `data` is at `log`, unless there is no log yet.
 /// Records a `log` outside of `data`.
@@ -46,12 +47,6 @@ pub fn check(data: &Path, log: &Path) -> Result<(), Explanation> {
     Ok(update_record(data, log, previous)?)
 }
 
-/// Returns whether `log` is the usual or the recorded log of the data directory `data`.
-pub fn is_own(data: &Path, log: &Path) -> bool {
-    log == data.join("log")
-        || fs::read_to_string(data.join(RECORD)).is_ok_and(|path| Path::new(&path) == log)
-}
-
 /// Records `log` if it is outside of `data`, and otherwise removes the record. `previous` is the
 /// former place of the log.
 fn update_record(data: &Path, log: &Path, previous: Option<String>) -> Result<(), String> {
@@ -64,13 +59,15 @@ fn update_record(data: &Path, log: &Path, previous: Option<String>) -> Result<()
             Ok(())
         };
     }
-    let path = log.display().to_string();
+    let path = std::path::absolute(log).map_err(problem)?;
+    let path = path.display().to_string();
     if previous.as_ref() == Some(&path) {
         return Ok(());
     }
     quorate_durable::create_directory(log, Access::OwnerOnly)
         .map_err(|error| format!("--wal-dir: {error}"))?;
-    let temporary = record.with_extension("tmp");
+    // A hidden file does not keep a repeated restore from using the directory.
+    let temporary = data.join(format!(".{RECORD}.tmp"));
     quorate_durable::replace_file(&record, &temporary, path.as_bytes(), Access::Umask)
         .map_err(|error| error.to_string())
 }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::admin::NewCluster;
+use quorate::admin::{EngineKind, NewCluster};
 use quorate::backup::{BackupError, BackupInfo, restore_backup};
+use quorate::changes::ChangePosition;
 use quorate::engine::Engine;
 use quorate::local::MemoryLog;
 use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
+use quorate::offline::{BackupHistory, History, NewMember, restore_until};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::{LogStorage, SessionOp, StorageError};
 use quorate::transport::{Clock, SystemClock};
@@ -225,7 +227,19 @@ pub(crate) async fn local_backup_without_leader_succeeds<E: Engine>() {
         "{refused:?}"
     );
     nodes[0].backup_local(&mut backup).await.unwrap();
-    let state = restore::<E>(&backup, MemoryLog::new()).await;
+    let refused = restore::<E>(&backup, MemoryLog::new()).await.err().unwrap();
+    assert!(
+        refused.to_string().contains("without a majority"),
+        "{refused}"
+    );
+    let root = tempfile::tempdir().unwrap();
+    let file = root.path().join("backup");
+    std::fs::write(&file, &backup).unwrap();
+    let history = BackupHistory::open(&file).unwrap();
+    let until = ChangePosition::after_entry(history.info().last).into();
+    let member = NewMember::new("new", NodeId(1), [], root.path().join("new"));
+    let engine = EngineKind::of::<E>();
+    let state = restore_until(history, until, engine, &member, Ledger::default()).await;
     assert_eq!(state.unwrap().0, (0..20).collect::<Vec<_>>());
     stop(nodes).await;
 }

@@ -13,6 +13,7 @@ use quorate::backup::OpenBackup;
 use quorate::changes::{ChangeError, ChangePosition};
 use quorate::config::{FileLogConfig, RecoveryMode};
 use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::internal::{Destination, RestoreSource};
 use quorate::local::LocalNetwork;
 use quorate::machine::{Index, LogTime, Member, Payload, SessionId};
 use quorate::offline::{self, DatabaseCopy, NewMember, OfflineError, Survivor};
@@ -348,12 +349,12 @@ async fn write(directory: &Path) -> Fallible {
     write_in_memory(&directory.join("earlier")).await?;
 
     let restored = NewMember::new("restored", NodeId(1), [], directory.join("restored/log"));
-    offline::restore_unchecked(
-        open_backup(directory).await?,
-        EngineKind::of::<Raft>(),
-        &restored,
-    )
-    .await?;
+    let source = RestoreSource::backup("backup".to_owned(), Ok(open_backup(directory).await?))?;
+    let destination = Destination::begin(&restored.directory, None)?;
+    let engine = EngineKind::of::<Raft>();
+    source
+        .restore_deferred(offline::Until::End, destination, engine, &restored)
+        .await?;
 
     let survivor = Survivor::open(directory.join("1")).await?;
     assert_eq!(
@@ -443,7 +444,14 @@ async fn read(directory: &Path) -> Fallible {
     .await?;
     expect_alone("restored-now", &data, restored, 110).await?;
     let other = NewMember::new("another", NodeId(1), [], data.join("log"));
-    let refused = offline::restore_unchecked(open_backup(directory).await?, engine, &other).await;
+    let refused = offline::restore(
+        open_backup(directory).await?,
+        engine,
+        &other,
+        InMemory::default(),
+    )
+    .await
+    .map(drop);
     assert!(
         matches!(refused, Err(OfflineError::Directory { .. })),
         "{refused:?}"

@@ -392,7 +392,8 @@ async fn local_backup_without_leader_succeeds() {
         code == 1 && refused.contains("without a majority"),
         "{refused}"
     );
-    let position = refused.split_whitespace().next_back().unwrap();
+    let (_, position) = refused.split_once("use the position ").unwrap();
+    let position = position.split(',').next().unwrap();
     let (code, output) = quorate("", &format!("{restore} --until {position}")).await;
     assert_eq!(code, 0, "{output}");
 }

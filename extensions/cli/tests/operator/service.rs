@@ -152,6 +152,15 @@ fn service_started_for_restore_receives_backup() {
     assert_eq!(deployment.add("counters", 1), 1);
     deployment.quorate(&[1, 2, 3], "backup counters.backup", "");
     deployment.nodes.kill_all();
+
+    // A node that is killed before the upload does not start as an empty member.
+    deployment.start("counters-2", 1, &["restore", "counters"]);
+    let mark = deployment.nodes.path("counters-2/1/RESTORING");
+    eventually_blocking("the mark", || mark.exists());
+    deployment.nodes.kill_all();
+    let refused = output_of(&mut deployment.service("counters-2", 1)).unwrap_err();
+    assert!(refused.contains("is incomplete"), "{refused}");
+
     (1..=3).for_each(|id| deployment.start("counters-2", id, &["restore", "counters"]));
     deployment.quorate(&[1, 2, 3], "restore counters.backup", "");
     deployment.quorate(&[1, 2, 3], "status", "No problems.");

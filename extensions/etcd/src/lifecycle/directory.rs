@@ -8,7 +8,7 @@
 //! | `origin.new` | the origin of that cluster. It commits the recovery: from then on, each start completes the replacement |
 //! | `log.old` | the log that was replaced last; never read again |
 //! | `log.replay` | a copy of the log, during a snapshot without a majority |
-//! | `restoring` | the snapshot during a restore. It is removed last, so it shows that the restore is incomplete |
+//! | `restoring` | left by an interrupted restore of release 0.1.3 or earlier |
 //!
 //! With `--wal-dir`, the logs are in that directory.
 
@@ -17,7 +17,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate::internal::path_word;
+use quorate::internal::{RestoreMark, path_word};
 use quorate::storage::StoppedLog;
 use quorate_durable::Access;
 use quorate_durable::internal::LockedFile;
@@ -81,12 +81,13 @@ impl DataDirectory {
                 path_word(&path.join("member/snap/db"))
             )));
         }
-        if directory.restoring().exists() {
+        if path.join(RESTORING).exists() {
             return Err(
                 Explanation::new(format!("a restore into {shown} was interrupted"))
-                    .with_remedy("run the same command again, and let it finish"),
+                    .with_remedy("empty the directory, and restore again"),
             );
         }
+        RestoreMark::check(log)?;
         directory.settle_recovery().map_err(at(path))?;
         Ok(directory)
     }
@@ -104,9 +105,9 @@ impl DataDirectory {
         self.log.with_file_name(OLD_LOG)
     }
 
-    /// Returns the path of the file that exists only while a restore is incomplete.
-    pub fn restoring(&self) -> PathBuf {
-        self.path.join(RESTORING)
+    /// Returns the files that a restore writes beside the log.
+    pub fn files(&self) -> [PathBuf; 3] {
+        [ORIGIN, PARTIAL_ORIGIN, wal_directory::RECORD].map(|name| self.path.join(name))
     }
 
     pub(super) fn has_log(&self) -> bool {
@@ -147,31 +148,6 @@ impl DataDirectory {
     /// Renames the log to [`old_log`](Self::old_log), if there is a log.
     pub(super) fn set_log_aside(&self) -> Result<(), String> {
         self.rename_log().map_err(at(&self.path))
-    }
-
-    /// Makes the names in the directory durable.
-    ///
-    /// # Errors
-    /// If the directory cannot be synced.
-    pub fn sync(&self) -> Result<(), String> {
-        quorate_durable::sync_directory(&self.path).map_err(|error| error.to_string())
-    }
-
-    /// Removes the files of a failed restore, apart from its mark.
-    ///
-    /// # Errors
-    /// If a file cannot be removed.
-    pub fn discard_restore(&self) -> Result<(), String> {
-        let files = [
-            self.path.join(ORIGIN),
-            self.path.join(PARTIAL_ORIGIN),
-            self.new_log(),
-            self.log(),
-            self.path.join("log"),
-            self.path.join(wal_directory::RECORD),
-        ];
-        let removed = files.iter().try_for_each(|path| remove(path));
-        removed.map_err(at(&self.path))
     }
 
     /// Completes a committed recovery, or removes the log of an uncommitted recovery. Each step can
@@ -305,8 +281,12 @@ mod tests {
         };
         let first = DataDirectory::open(root.path(), &root.path().join(LOG)).unwrap();
         assert!(refusal().cause.contains("is in use by another process"));
-        fs::write(first.restoring(), "").unwrap();
+        let mark = RestoreMark::lock(&first.log(), None).unwrap();
+        mark.set(&[]).unwrap();
         drop(first);
+        assert!(refusal().cause.contains("is incomplete"));
+        mark.remove().unwrap();
+        fs::write(root.path().join(RESTORING), "").unwrap();
         assert!(refusal().cause.contains("was interrupted"));
     }
 
@@ -316,8 +296,7 @@ mod tests {
         ::quorate_tests::strace::check_directory_creation(|path| {
             let directory = DataDirectory::open_for_member(path, &path.join(LOG))?;
             fs::create_dir(directory.log()).unwrap();
-            directory.set_log_aside()?;
-            directory.sync()
+            directory.set_log_aside()
         });
     }
 }

@@ -13,6 +13,7 @@ mod join;
 mod log_replay;
 mod monitor;
 mod origin;
+mod other_cluster;
 mod peer_port;
 mod roster;
 
@@ -30,7 +31,7 @@ use self::log_replay::LogReplay;
 use self::monitor::Monitor;
 use self::origin::Evidence;
 pub use self::origin::Origin;
-use self::roster::RosterProtocol;
+use self::roster::{Roster, RosterProtocol};
 use crate::flags::{EngineChoice, PeerEncryption, Settings, dialled_address};
 use crate::wal_directory;
 
@@ -45,14 +46,18 @@ pub struct Lifecycle {
 }
 
 /// Refuses the first start of a restored member whose flags name more members than its restore did.
-/// If each of these members was restored alone, each would bootstrap its own cluster.
+/// If each of these members was restored alone, each would bootstrap its own cluster. With
+/// `--initial-cluster-state=existing`, only the first of them starts.
 async fn check_restored_members(
     origin: &Origin,
     settings: &Settings,
     directory: &DataDirectory,
+    protocol: &RosterProtocol,
 ) -> Result<(), Explanation> {
-    let given = settings.initial.as_ref().ok().filter(|given| !given.joins);
-    let given = given.map_or(0, |given| given.members.len());
+    let Ok(flags) = Origin::from_flags(settings) else {
+        return Ok(());
+    };
+    let given = flags.members.len();
     let restored = origin.members.len();
     if origin.evidence != Evidence::Flags || origin.joins || given <= restored {
         return Ok(());
@@ -60,6 +65,20 @@ async fn check_restored_members(
     let log = Survivor::open(directory.log()).await;
     if !log.is_ok_and(|log| log.log().last() > Index::ZERO) {
         return Ok(());
+    }
+    if flags.joins {
+        let roster = protocol.ask_any(&flags.peer_addresses()).await;
+        let lacks_member = |roster: Roster| {
+            let listed = roster.member_at(&settings.announcement.peer_urls);
+            roster.cluster == origin.cluster && listed != Some(origin.id)
+        };
+        if !roster.is_ok_and(lacks_member) {
+            return Ok(());
+        }
+        let cause = "this member was restored for its own cluster, but a member in --initial-cluster already runs a cluster of that name";
+        return Err(Explanation::new(cause).with_remedy(
+            "empty this member's data directory, and add it with `etcdctl member add`",
+        ));
     }
     let cause = format!(
         "--initial-cluster names {given} members, but this member was restored for a cluster of {restored}"
@@ -95,7 +114,7 @@ impl Lifecycle {
             unfinished => join::learn_origin(settings, unfinished, &directory, &protocol).await?,
         };
         if !settings.recovery.forces_new_cluster {
-            check_restored_members(&origin, settings, &directory).await?;
+            check_restored_members(&origin, settings, &directory, &protocol).await?;
         }
         if let Err(fault) = &settings.initial {
             tracing::info!(
@@ -237,6 +256,11 @@ impl Lifecycle {
                 server.clone(),
             );
             tokio::spawn(node.supervise("the responder to roster queries", responder));
+        }
+        if let Ok(flags) = Origin::from_flags(&settings) {
+            let watch =
+                other_cluster::watch(node.clone(), protocol.clone(), flags.peer_addresses());
+            tokio::spawn(node.supervise("the search for another cluster", watch));
         }
         Monitor {
             settings,

@@ -165,7 +165,7 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
         cluster
             .restore(1, &file)
             .unwrap_err()
-            .contains("is not empty")
+            .contains("choose an empty or a new directory")
     );
     for id in 1..=2 {
         fs::remove_dir_all(cluster.data(id)).unwrap();

@@ -161,7 +161,9 @@ async fn slips_of_restore_are_refused_and_lose_nothing() {
     new.kill_all();
 
     // A restore was interrupted just before its end, and is repeated with the old member's log.
-    std::fs::write(new.data(1).join("restoring"), "").unwrap();
+    std::fs::write(new.data(1).join("log/RESTORING"), "").unwrap();
+    new.spawn_until_logged(1, "new", "run the same command again");
+    new.kill_all();
     new.flags = vec![format!("--wal-dir={}", source.display()).leak()];
     let refused = new.restore(1, &source).unwrap_err();
     assert!(refused.contains("is not empty"), "{refused}");
@@ -171,4 +173,54 @@ async fn slips_of_restore_are_refused_and_lose_nothing() {
         new.spawn(id, "new");
     }
     assert!(new.value(1, "kept".to_owned()).await.is_some());
+}
+
+#[tokio::test]
+async fn members_restored_alone_that_join_are_refused_or_reported() {
+    let mut old = EtcdCluster::start("raft").await;
+    old.put(1, "kept".to_owned()).await;
+    (1..=3).for_each(|id| old.terminate(id));
+    let mut new = EtcdCluster::new("raft");
+    for id in [1, 2] {
+        let mut alone = Command::new(PROGRAM);
+        alone.arg("restore").arg(old.data(1));
+        output_of(alone.arg("--data-dir").arg(new.data(id))).unwrap();
+    }
+    new.start_member(1, "existing").await;
+    assert!(new.value(1, "kept".to_owned()).await.is_some());
+    new.spawn_until_logged(2, "existing", "already runs a cluster of that name");
+    new.kill_all();
+
+    // Member 2 cannot know of a cluster that is stopped.
+    new.start_member(2, "existing").await;
+    new.spawn_until_logged(1, "existing", "belongs to another cluster of this name");
+}
+
+#[tokio::test]
+async fn commands_find_log_of_wal_directory() {
+    let disk = tempfile::tempdir().unwrap();
+    let mut old = EtcdCluster::start("raft").await;
+    old.put(1, "kept".to_owned()).await;
+    (1..=3).for_each(|id| old.terminate(id));
+    let new = EtcdCluster::new("raft");
+    let data = new.data(1);
+    let restore = |source: &Path, data: &Path, wal: &Path| {
+        let mut command = Command::new(PROGRAM);
+        command
+            .arg("restore")
+            .arg(source)
+            .arg("--data-dir")
+            .arg(data);
+        output_of(command.arg("--wal-dir").arg(wal))
+    };
+    restore(&old.data(1), &data, disk.path()).unwrap();
+    // The repetition of a restore that was interrupted just before its end.
+    std::fs::write(disk.path().join("log/RESTORING"), "").unwrap();
+    restore(&old.data(1), &data, disk.path()).unwrap();
+
+    let shown = output_of(Command::new(operator_tool()).arg("recover").arg(&data)).unwrap();
+    assert!(shown.contains("--force-new-cluster"), "{shown}");
+    output_of(Command::new(PROGRAM).arg("replay").arg(&data)).unwrap();
+    restore(&data, &new.data(2), &new.data(2).join("wal")).unwrap();
+    output_of(Command::new(PROGRAM).arg("replay").arg(new.data(2))).unwrap();
 }

@@ -3,7 +3,8 @@
 
 use quorate::NodeId;
 use quorate::internal::{
-    acceptance_flags, check_initial_member, check_new_name, check_survivor_cluster, nothing_done,
+    Destination, acceptance_flags, check_initial_member, check_new_name, check_survivor_cluster,
+    commands_of_others, nothing_done, path_word, shell_word,
 };
 use quorate::offline::{NewMember, Survivor};
 use quorate_program::Explanation;
@@ -16,6 +17,11 @@ use crate::state::store::Store;
 /// Prints what the surviving member holds and what may be lost. Creates the new log if the operator
 /// has accepted the loss.
 pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
+    // Opening the survivor reads its whole log, so the new directory gets its mark first.
+    let destination = match &options.into {
+        Some(into) => Some((into, Destination::begin(into, None)?)),
+        None => None,
+    };
     let survivor = Survivor::open(&options.data).await?;
     check_survivor_cluster(&survivor, &options.cluster)?;
     let directory = options.data.display();
@@ -25,8 +31,8 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
         return Err(Explanation::new(cause).with_remedy("correct --id or --data"));
     }
     console::print(&survivor);
-    let (Some(into), Some(name), Some(accepted)) =
-        (&options.into, &options.new_cluster, &options.accept_loss_of)
+    let (Some((into, destination)), Some(name), Some(accepted)) =
+        (destination, &options.new_cluster, &options.accept_loss_of)
     else {
         console::print(nothing_done(&acceptance_flags(&survivor)));
         return Ok(());
@@ -40,13 +46,21 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
     );
     check_initial_member(&member, "--initial-member")?;
     check_new_name(&member, survivor.cluster())?;
-    survivor
-        .unsafe_bootstrap(&member, accepted, Store::default())
+    destination
+        .recover_with(&survivor, &member, accepted, Store::default())
         .await?;
+    let command = format!(
+        "quorate-kv unsafely-recover --id {} --data {} --cluster {} --accept-loss-of {}",
+        options.id,
+        path_word(&options.data),
+        shell_word(&options.cluster),
+        survivor.log().store()
+    );
     console::print(format_args!(
-        "Done: {} is the data directory of node {node} of cluster {name}, and holds every entry up to {}.\n{}",
+        "Done: {} is the data directory of node {node} of cluster {name}, and holds every entry up to {}.{}\n{}",
         into.display(),
         survivor.log().last(),
+        commands_of_others(&member, &command, into, "--initial-member"),
         next_steps(&member, survivor.engine())
     ));
     Ok(())

@@ -87,6 +87,11 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     );
     cluster.add_options(&["--cluster", "kv-2"]);
     recover_accepting(store).unwrap();
+    // The shared mark of a recovery that was interrupted just before its end.
+    fs::write(new_data.join("RESTORING"), "").unwrap();
+    let refused = output_of(&mut cluster.command(1)).unwrap_err();
+    assert!(refused.contains("run the same command again"), "{refused}");
+    recover_accepting(store).unwrap();
     let refused = output_of(&mut cluster.command(1)).unwrap_err();
     assert!(refused.contains("only the members 1,"), "{refused}");
     cluster.start_as(1, cluster.command_as("node", 1, &[1]));

@@ -61,6 +61,9 @@ const AWAITING_BACKUP: &str = "this node waits for a backup to restore; send the
 /// Then start the node with the same log and the returned state. If the new cluster has several
 /// initial members, send each the same backup.
 ///
+/// For a log in a directory, pass the listener to `quorate::offline::restore_upload` instead. It
+/// marks the directory, so that no node starts there until a restore has succeeded.
+///
 /// A restore requires [`Permission::Administer`], which no client has by default.
 #[derive(Debug)]
 pub struct RestoreListener {
@@ -186,7 +189,7 @@ impl RestoreListener {
         self.address
     }
 
-    /// Restores the backup that an operator uploads, for a service with a fixed engine.
+    /// Restores the backup that an operator uploads, into any log storage.
     ///
     /// Waits for a backup of the cluster `old`, and initializes the log of `node` from it. `node`
     /// is among the new cluster's initial `members`. Returns the state machine with which to start

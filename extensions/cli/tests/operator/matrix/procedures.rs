@@ -7,7 +7,8 @@ use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
 use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
-use quorate::offline::{self, DatabaseCopy, NewMember, Survivor};
+use quorate::internal::{Destination, RestoreSource};
+use quorate::offline::{DatabaseCopy, NewMember, Survivor, Until};
 use quorate::{MultiPaxos, NodeId, Raft};
 use quorate_partitions::Map;
 use quorate_tests::copy_directory;
@@ -248,12 +249,12 @@ pub(super) async fn restore<S: State>(
     }
     *cluster = CellCluster::new("restored", Place::Node, engine, 1);
     for id in IDS {
-        let opened = OpenBackup::open(Cursor::new(backup.to_vec()))
-            .await
-            .unwrap();
-        offline::restore_unchecked(opened, engine, &new_member(cluster, id))
-            .await
-            .unwrap();
+        let opened = OpenBackup::open(Cursor::new(backup.to_vec())).await;
+        let source = RestoreSource::backup("backup".to_owned(), opened).unwrap();
+        let member = new_member(cluster, id);
+        let destination = Destination::begin(&member.directory, None).unwrap();
+        let restoring = source.restore_deferred(Until::End, destination, engine, &member);
+        restoring.await.unwrap();
     }
     cluster.start(IDS).await;
 }

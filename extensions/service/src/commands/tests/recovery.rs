@@ -64,7 +64,14 @@ async fn restore_and_recover_create_directory_of_state_on_disk() {
         (format!("recover data/log {accept}"), "7"),
     ];
     for (number, (command, total)) in cases.into_iter().enumerate() {
-        let steps = shell.ok(&format!("{command} {NEW} --into new~{number}"));
+        let command = format!("{command} {NEW} --into new~{number}");
+        let steps = shell.ok(&command);
+        shell.fails(&command, 1, "holds the log of node 1 of cluster b");
+        if number == 0 {
+            // The shared mark of an interrupted restore lets the same command begin anew.
+            fs::write(shell.path().join("new 0/log/RESTORING"), "").unwrap();
+            shell.ok(&command);
+        }
         let serve =
             format!("stored serve --id 1 --data 'new {number}' --cluster b --peer 1=HOST:PORT\n");
         assert!(steps.contains(&serve), "{steps}");
