@@ -5,6 +5,7 @@ mod expiry;
 pub(crate) mod glob;
 pub(crate) mod integer;
 pub(crate) mod keyspace;
+mod listing;
 mod snapshot;
 pub(crate) mod store;
 #[cfg(test)]

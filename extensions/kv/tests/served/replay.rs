@@ -15,6 +15,7 @@ fn stopped_member_is_listed_and_rehearsed() {
     let run = |arguments: &str| output_of(&mut cluster.command_for(1, KV, arguments));
     let listed = run("replay {data}").unwrap();
     let line = listed.lines().find(|line| line.contains("second")).unwrap();
+    assert!(line.contains(r#" SET "second" "c""#), "{line}");
     let position = line.split(' ').next().unwrap();
     let earlier = run(&format!("replay {{data}} --until {position}")).unwrap();
     assert!(
