@@ -5,10 +5,8 @@ use std::fs;
 use quorate::{Host, Node, Raft};
 use quorate_storage_file::SharedFileLog;
 use quorate_tests::jobs::{Command, Jobs};
-use quorate_tests::process::is_installed;
-use quorate_tests::{ClusterSetup, copy_directory, stop};
+use quorate_tests::{ClusterSetup, stop};
 
-use super::interruptions::{kill_before, operations};
 use crate::until::{accept, expect, numbers, start};
 
 type Setup = ClusterSetup<Raft, SharedFileLog>;
@@ -87,34 +85,4 @@ async fn directory_of_single_node_is_refused_as_host() {
     )
     .await;
     assert_eq!(numbers(&start_single()).await, [1]);
-}
-
-#[tokio::test]
-#[ignore = "starts several hundred processes"]
-async fn interrupted_replacement_keeps_old_log_or_is_refused_until_repeated() {
-    if !is_installed("strace", "interruptions") {
-        return;
-    }
-    let setup = stopped_host().await;
-    let [host, original] = ["1", "original"].map(|name| setup.directory(name));
-    copy_directory(&host, &original);
-    let arguments = replace(&setup, "backup-7", "1");
-    let mut refusals = 0;
-    for operation in operations(&arguments, &host) {
-        fs::remove_dir_all(&host).unwrap();
-        copy_directory(&original, &host);
-        expect(&format!("log accept-moved {}", host.display()), 0, "").await;
-        kill_before(&arguments, &operation);
-        if let Err(error) = SharedFileLog::open(&host) {
-            assert!(error.to_string().contains("of group 7"), "{error}");
-            refusals += 1;
-        } else {
-            let [group, _] = contents(&setup).await;
-            assert!(group == [7, 70] || group == [7], "{operation:?}: {group:?}");
-        }
-        expect(&arguments, 0, "Done: ").await;
-        let expected = [vec![7], vec![8, 80]];
-        assert_eq!(contents(&setup).await, expected, "{operation:?}");
-    }
-    assert!(refusals > 3, "only {refusals} kills took effect");
 }

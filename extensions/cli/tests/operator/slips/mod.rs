@@ -3,13 +3,18 @@
 
 mod groups;
 mod interruptions;
+mod other_clusters;
+mod site;
+mod table;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use futures::future::join_all;
+use quorate::admin::EngineKind;
 use quorate::disk::OnDisk;
 use quorate::local::LocalNetwork;
+use quorate::offline::{BackupHistory, NewMember, Until, restore_until};
 use quorate::{FileLog, Node, Raft, StartError};
 use quorate_tests::jobs::{Command, DiskJobs, Jobs};
 use quorate_tests::nodes::wait_for_warning;
@@ -17,7 +22,6 @@ use quorate_tests::stop;
 use tempfile::TempDir;
 
 use crate::archive::{Running, listen};
-use crate::json::json_output;
 use crate::until::{Service, expect, numbers, start};
 
 /// The numbers that each source has.
@@ -28,7 +32,6 @@ struct Sources {
     root: TempDir,
     /// The entry with the numbers 2 to 4, which is the last entry.
     last: u64,
-    store: String,
 }
 
 impl Sources {
@@ -49,12 +52,7 @@ impl Sources {
         archiver.stop().await;
         drop(listeners);
         stop(nodes).await;
-        let shown = json_output("", &format!("recover {}", old.display())).await;
-        Self {
-            root,
-            last: last.0,
-            store: shown["store"].as_str().unwrap().to_owned(),
-        }
+        Self { root, last: last.0 }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -67,16 +65,6 @@ impl Sources {
             "restore {} --new-cluster new --into {}",
             self.path(name).display(),
             data.join("log").display()
-        )
-    }
-
-    /// Returns the arguments of `recover` into the data directory `data`.
-    fn recover(&self, data: &Path) -> String {
-        format!(
-            "recover {} --new-cluster new --into {} --accept-loss-of {}",
-            self.path("old").display(),
-            data.display(),
-            self.store
         )
     }
 }
@@ -162,4 +150,27 @@ async fn archive_without_its_newest_file_restores_only_a_named_position() {
     expect(&format!("{restore} --until {position}"), 0, "Done: ").await;
     let node = start_member::<Jobs>(1, &[1], &data, &LocalNetwork::new()).unwrap();
     assert_eq!(numbers(&node).await, [1]);
+}
+
+#[tokio::test]
+async fn local_backup_is_restored_by_library_only_with_its_position() {
+    let root = tempfile::tempdir().unwrap();
+    let node = start("old", &root.path().join("old"), <Jobs>::default()).unwrap();
+    let (last, _) = node.propose_indexed(Command::Add(1)).await.unwrap();
+    let mut backup = Vec::new();
+    let info = node.backup_local(&mut backup).await.unwrap();
+    assert!(info.index >= last);
+    let file = root.path().join("backup");
+    fs::write(&file, backup).unwrap();
+
+    let member = NewMember::new("new", 1.into(), [], root.path().join("new"));
+    let restore = async |until| {
+        let history = BackupHistory::open(&file).unwrap();
+        let engine = EngineKind::of::<Raft>();
+        restore_until(history, until, engine, &member, <Jobs>::default()).await
+    };
+    let refused = restore(Until::End).await.err().unwrap().to_string();
+    let (_, position) = refused.split_once("use the position ").unwrap();
+    let position = position.split(',').next().unwrap().parse().unwrap();
+    assert_eq!(restore(position).await.unwrap().numbers, [1]);
 }
