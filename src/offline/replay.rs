@@ -20,7 +20,7 @@ const STATE: &str = "state";
 /// Prepares a replay of the data directory of a stopped node, of a backup file, or of an archive.
 /// No file at `path` is changed. The replay blocks, and needs no runtime.
 ///
-/// A directory covers the commands after its newest snapshot, and a backup has one state and no
+/// A directory covers the history that its node retains, and a backup has one state and no
 /// commands. A node cannot start while a replay has its directory open. The cluster may never have
 /// applied a directory's entries after `info().committed`. The replay holds the state and about
 /// 1 MiB of entries with their responses in memory.

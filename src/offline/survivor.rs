@@ -234,7 +234,7 @@ impl Destination {
     }
 }
 
-/// The log's newest snapshot, and its entries up to the first gap.
+/// The log's snapshots, and its entries up to the first gap.
 impl History for Survivor {
     fn info(&self) -> &HistoryInfo {
         &self.info

@@ -36,8 +36,8 @@
 //! PLACE                     detects copies of the directory
 //! 0000000000000001.wal      segments, oldest first: checksummed batches of operations
 //! 0000000000000002.wal      the current segment; a preallocated spare may follow
-//! snapshots/….snap          the newest snapshot
-//! snapshots/7-…/….snap      the newest snapshot of group 7, on a host
+//! snapshots/….snap          the newest snapshot, and up to two older snapshots for a replay
+//! snapshots/7-…/….snap      the snapshots of group 7, on a host
 //! ```
 //!
 //! `FORMAT.md` specifies the encoding.
@@ -115,6 +115,9 @@
 //! does not run with the option `inline`, or in a custom `Folder` unless its `is_real` returns
 //! `true`.
 //!
+//! The scrub also verifies the older snapshots that are kept for a replay. No start needs them, so
+//! it removes a damaged file, and logs a warning.
+//!
 //! On Linux, the scrub reads with `O_DIRECT`, so it checks the disk itself and evicts nothing from
 //! the page cache. On other systems, and on file systems that reject that flag, it reads through
 //! the page cache. A read has at most 256 KiB, and counts as at least 32 KiB towards
@@ -188,6 +191,7 @@ pub mod inspect;
 #[doc(hidden)]
 pub mod internal;
 mod io_thread;
+mod kept_bases;
 mod log;
 mod owner;
 mod reader;

@@ -14,6 +14,7 @@ use crate::damage::Damage;
 use crate::format::operation::{LogId, Seed};
 use crate::format::segment::SegmentPosition;
 use crate::index::logs::Logs;
+use crate::kept_bases::KeptBases;
 
 /// State shared by all threads of an open log. No lock is held during file I/O.
 #[derive(Default)]
@@ -23,6 +24,7 @@ pub(crate) struct Shared {
     /// Checksum seed of the current segment.
     seed: AtomicU32,
     pub(crate) damage: Damage,
+    pub(crate) bases: KeptBases,
     disk_usage: Mutex<Option<DirectoryUsage>>,
     /// Segment number and offset up to which the log is durable.
     synced_position: Mutex<SegmentPosition>,

@@ -126,6 +126,11 @@ impl StoppedLog {
     pub const fn is_copy(&self) -> bool {
         self.is_copy
     }
+
+    fn snapshot_directory(&self) -> SnapshotDirectory {
+        let name = (self.id != LogId::FIRST).then(|| directory_name(self.id, self.owner.store));
+        SnapshotDirectory::new(self.log.resources.directory.clone(), name)
+    }
 }
 
 /// Returns the error for a directory without a log.
@@ -172,7 +177,11 @@ impl LogStorage for StoppedLog {
         let (id, log) = selected.ok_or(NO_GROUP)?;
         let outline = log.summary.clone();
         self.id = id;
-        *self.log.resources.shared.logs() = found.logs;
+        let shared = &self.log.resources.shared;
+        *shared.logs() = found.logs;
+        let snapshots = self.snapshot_directory().open()?;
+        snapshots::bases::choose(&snapshots, id, Some(outline.compacted), shared)
+            .map_err(StorageError::io("cannot list", snapshots.path()))?;
         Ok(Recovered {
             store: id.store(store),
             outline,
@@ -206,9 +215,8 @@ impl LogStorage for StoppedLog {
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
-        let name = (self.id != LogId::FIRST).then(|| directory_name(self.id, self.owner.store));
         Box::new(FileSnapshots {
-            directory: SnapshotDirectory::new(self.log.resources.directory.clone(), name),
+            directory: self.snapshot_directory(),
             log: self.id,
             ..self.log.file_snapshots()
         })

@@ -26,7 +26,7 @@ use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsa
 use requests::{batching, distance, encodings, reads, sessions, writes};
 use services::{
     abandoned_reads, change_times, disk, disk_recovery, disk_reserve, events, export_costs, keys,
-    rehearsal, replay, retention, shutdown, slow_apply,
+    rehearsal, replay, retention, shutdown, slow_apply, undo,
 };
 use state_machines::{machines, placement};
 
@@ -291,12 +291,21 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         rehearsal_on_disk_finds_panicking_migration,
     }
     retention {
+        many_retries_leave_change_stream_its_history,
         keep_bytes_across_restarts_retains_and_bounds_log,
         keep_bytes_on_restarted_host_retains_log_and_quiesces,
         keep_duration_across_restarts_combines_with_keep_bytes,
         keep_duration_without_restart_expires_at_later_snapshot,
         keep_duration_on_low_or_full_disk_retains_only_keep_bytes,
         keep_duration_holds_when_shared_log_requests_compaction,
+    }
+    undo {
+        undo_after_backups_and_restarts_reaches_every_position,
+        undo_after_change_of_members_begins_with_initial_members,
+        undo_of_hosted_group_survives_snapshots_and_restarts,
+        undo_within_moving_history_needs_few_snapshots,
+        node_without_history_keeps_one_snapshot,
+        clean_stop_records_commit_index_on_every_member,
     }
     slow_apply {
         requests_during_slow_apply_time_out_with_that_cause,

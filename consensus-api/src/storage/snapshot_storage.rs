@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::{SnapshotMark, StorageError, StoreId};
+use crate::{Index, SnapshotMark, StorageError, StoreId};
 
 /// The largest chunk that is written to or read from a snapshot at once, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -24,8 +24,8 @@ pub struct IncomingSnapshot {
     pub len: u64,
 }
 
-/// The storage for a log's snapshots: the newest finished snapshot, and at most one unfinished
-/// snapshot per writer.
+/// The storage for a log's snapshots: the newest finished snapshot, at most one unfinished snapshot
+/// per writer, and optionally a few [bases](Self::keep_bases).
 ///
 /// # Contract
 ///
@@ -82,6 +82,37 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     /// # Errors
     /// Returns a [`StorageError`] if the snapshot cannot be read.
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError>;
+
+    /// Asks the storage to keep *bases* from the index `first` on, or with `None` to keep no base.
+    /// Must not block.
+    ///
+    /// A base is a snapshot that a newer snapshot has replaced, and from which the log of a stopped
+    /// node can be replayed. The base at index 0 has no data, and its mark has the log's initial
+    /// membership. The node retains the log back to the newest base that precedes its history, and
+    /// calls this method at its start and after each compaction.
+    ///
+    /// The storage chooses the bases, and may remove any base at any time. The oldest two are
+    /// enough. The default keeps none, so a replay begins at the newest snapshot.
+    fn keep_bases(&self, first: Option<Index>) {
+        let _ = first;
+    }
+
+    /// Returns the indexes of the [bases](Self::keep_bases), in ascending order. Must not block.
+    fn bases(&self) -> Vec<Index> {
+        Vec::new()
+    }
+
+    /// Opens the [base](Self::keep_bases) at `index`, if the storage has it.
+    ///
+    /// # Errors
+    /// Returns a [`StorageError`] if the base cannot be read.
+    async fn open_base(
+        &self,
+        index: Index,
+    ) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
+        let _ = index;
+        Ok(None)
+    }
 }
 
 /// The writer of an unfinished snapshot.

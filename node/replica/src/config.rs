@@ -164,11 +164,10 @@ options! {
         /// log, and the log grows about as large as the state.
         snapshot_interval_grows: bool = [true] in [any],
         /// Bytes of log that are retained behind a snapshot, accurate to 1/16. A follower that was
-        /// briefly absent then needs no snapshot.
+        /// briefly absent then needs no snapshot, and a stopped node can go back to these entries.
         keep_bytes: u64 = [16 MiB] in [0 ..],
-        /// Log time for which entries are retained, however large they are. An entry is removed at
-        /// the first snapshot at which neither this option nor `keep_bytes` retains it. A disk that
-        /// is nearly full retains only `keep_bytes`.
+        /// Log time for which entries are retained, however large they are. The log is compacted
+        /// only at a snapshot. A disk that is nearly full retains only `keep_bytes`.
         keep_duration: Duration = [0 ms] in [0 ms ..= 1_000_000 days],
         /// Maximum bytes of log that are retained for a member that is receiving a snapshot or
         /// catching up after it. Choose more than the cluster writes while a snapshot crosses the

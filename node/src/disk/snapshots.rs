@@ -28,8 +28,9 @@ use crate::disk::archive::{ARCHIVE_MAGIC, Archive, CHECKPOINT_MAGIC, MAGIC_BYTES
 use crate::disk::directory::{self, OwnedDirectory};
 use crate::pool::Pool;
 
-/// Maximum size in bytes of the header and the sessions that precede the files.
-const PREFIX_BYTES_MAX: usize = 256 << 20;
+/// Maximum size in bytes of the header and the sessions that precede the files. The skipped
+/// commands in the header take up to 512 MiB.
+const PREFIX_BYTES_MAX: usize = 768 << 20;
 
 /// A consistent view of the database, with the mark, the header and the sessions of its snapshot.
 pub(crate) struct View {

@@ -71,6 +71,8 @@ pub(crate) struct Driver<E: Engine> {
     disk_reads: Option<Box<DiskReads>>,
     /// The snapshots that transfers read and write.
     transfer_storage: Arc<dyn SnapshotStorage>,
+    /// The last argument of [`SnapshotStorage::keep_bases`].
+    bases_from: Option<Index>,
     /// The task that reads and writes snapshot chunks. Spawned on first use.
     pub(crate) snapshot_io: Option<Box<SnapshotIoHandle>>,
     pub(crate) publisher: StatusPublisher,
@@ -155,6 +157,9 @@ impl<E: Engine> Driver<E> {
         replica.observe_stages(ProposalTicket::enter, ReadTicket::enter);
         replica.enable_health_checks(now);
         replica.set_send_bytes_max(transport.send_bytes_max());
+        let bases_from = replica.bases_from();
+        transfer_storage.keep_bases(bases_from);
+        replica.set_bases(transfer_storage.bases());
         Self {
             health: HealthMonitor::new(next_periodic_check(&replica, now)),
             stop_recorder: StopRecorder::new(&log),
@@ -168,6 +173,7 @@ impl<E: Engine> Driver<E> {
             deadlines: Deadlines::new(metrics.latencies.clone()),
             disk_reads,
             transfer_storage,
+            bases_from,
             snapshot_io: None,
             publisher,
             metrics,
@@ -265,6 +271,10 @@ impl<E: Engine> Driver<E> {
         self.deadlines
             .expire(*now, self.replica.config().request_timeout);
         self.stop_if_quiet(*now);
+        let bases_from = self.replica.bases_from();
+        if std::mem::replace(&mut self.bases_from, bases_from) != bases_from {
+            self.transfer_storage.keep_bases(bases_from);
+        }
         if let Some(snapshot_io) = &mut self.snapshot_io {
             snapshot_io.close(*now, self.replica.obsolete_snapshot_index(), |to| {
                 self.replica.is_sending_snapshot(to)
@@ -416,6 +426,7 @@ impl<E: Engine> Driver<E> {
                     if mark.is_ok() {
                         self.metrics.snapshot_taken();
                     }
+                    self.replica.set_bases(self.transfer_storage.bases());
                     self.replica.snapshot_taken(now, mark);
                     has_taken_snapshot = true;
                 }

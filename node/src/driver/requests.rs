@@ -244,7 +244,7 @@ impl<E: Engine> Driver<E> {
             let is_quiet =
                 self.replica.is_quiet() && self.deadlines.poll_idle(&self.task).is_ready();
             if is_quiet || now >= stopping.deadline {
-                self.replica.stop(StopCause::ShutDown);
+                self.replica.shut_down();
             }
             self.timer.set_no_later_than(stopping.deadline);
         }

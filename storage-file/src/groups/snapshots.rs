@@ -114,6 +114,22 @@ impl SnapshotStorage for GroupSnapshots {
         }
         self.directories.for_log(self.id, self.store).latest().await
     }
+
+    fn keep_bases(&self, first: Option<Index>) {
+        self.directories.first.keep_bases_of(self.id, first);
+    }
+
+    fn bases(&self) -> Vec<Index> {
+        self.directories.first.shared.bases.indexes(self.id)
+    }
+
+    async fn open_base(
+        &self,
+        index: Index,
+    ) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
+        let files = self.directories.for_log(self.id, self.store);
+        files.open_base(index).await
+    }
 }
 
 /// Returns the log that owns the snapshot directory `name`, or `None` if the directory does not
@@ -165,19 +181,17 @@ pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), Stor
     if !lock(&shared.snapshot_directories.logs).contains(&id) {
         return Ok(());
     }
-    snapshots::remove_leftovers_in(
-        &*shared
-            .snapshot_directories
-            .for_log(id, shared.store)
-            .directory
-            .open()?,
-    )
+    let files = shared.snapshot_directories.for_log(id, shared.store);
+    let compacted = snapshots::bases::compacted(&files.shared, id);
+    snapshots::remove_leftovers_in(&files.directory.open()?, id, compacted, &files.shared)
 }
 
 /// Deletes the snapshots of a removed log in the background, then notifies `done`.
 pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sender<()>) {
     let mut name = None;
     if let Some(id) = id {
+        // The files of the bases are removed with the directory.
+        drop(shared.log.resources.shared.bases.want_from(id, None));
         let has_directory = lock(&shared.snapshot_directories.logs).remove(&id);
         if has_directory {
             name = Some(directory_name(id, shared.store));

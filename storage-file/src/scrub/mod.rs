@@ -1,9 +1,10 @@
 //! [`Scrub`]: the background threads that verify a log's files and measure its disk usage.
 //! The documentation of the crate describes the repairs.
 //!
-//! The threads only read. They open the files themselves and bypass the `Folder` abstraction, so
-//! they run only in a directory of the operating system, and a simulated disk never sees them. They
-//! hold no lock during I/O, and no reference that keeps a segment from being recycled.
+//! The threads write nothing, and remove only snapshots that no start needs. They open the files
+//! themselves and bypass the `Folder` abstraction, so they run only in a directory of the operating
+//! system, and a simulated disk never sees them. They hold no lock during I/O, and no reference
+//! that keeps a segment from being recycled.
 
 mod monitor;
 mod paced_file;

@@ -1,4 +1,5 @@
-//! [`Monitor`]: measures the disk usage periodically, and follows the repair of damaged files.
+//! [`Monitor`]: measures the disk usage periodically, removes older snapshots from a disk that is
+//! nearly full, and follows the repair of damaged files.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use super::stop::Stop;
 use super::usage::Files;
 use crate::damage::Subject;
 use crate::format::identity;
+use crate::snapshots::bases;
 
 /// Interval between the rounds of the monitor.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +42,7 @@ impl Monitor {
     /// Runs until the log is closed.
     pub(super) fn run(mut self) {
         loop {
+            bases::release_if_short(&self.target.shared, self.target.directory.path(), 0);
             self.measure();
             self.follow_repairs();
             if !self.stop.sleep(ROUND_INTERVAL) {

@@ -21,7 +21,7 @@ use crate::format::identity;
 use crate::format::operation::LogId;
 use crate::format::segment::{self, Segment, SegmentHeader};
 use crate::recovery::scan::{Scan, ScanError};
-use crate::snapshots::{self, FinishedFile};
+use crate::snapshots::{self, FinishedFile, bases};
 
 /// Maximum time before the first pass. A start has just read the data, but perhaps from the page
 /// cache.
@@ -108,6 +108,7 @@ impl Verifier {
         }
         for log in logs.into_iter().take_while(|_| is_running()) {
             self.verify_newest_snapshot(log);
+            self.verify_bases(log);
         }
     }
 
@@ -225,6 +226,23 @@ impl Verifier {
             self.verify_snapshot(&path),
             is_needed,
         );
+    }
+
+    /// Removes the damaged bases of `log`. Nothing can replace them, and no start needs them.
+    fn verify_bases(&self, log: LogId) {
+        let kept = &self.target.shared.bases;
+        let directory = self.target.snapshot_directory(log);
+        for index in kept.indexes(log) {
+            let verified = self.verify_snapshot(&directory.join(bases::name_of(index)));
+            if let Err(FailedRead { error, offset }) = verified
+                && !self.pace.stop.is_set()
+                && Fault::of(&error, offset).is_some()
+                && let Some(damaged) = kept.take(log, |base| base == index)
+            {
+                tracing::warn!(%error, "an older snapshot is damaged and is removed, so the log cannot go back to it; check the disk");
+                bases::remove(damaged);
+            }
+        }
     }
 
     /// Returns the index of the snapshot that a start would need: the newest file, unless the log

@@ -1,6 +1,7 @@
 //! [`FileSnapshots`]: snapshots in the directory `snapshots/`, one file each.
 //!
 //! ```text
+//! BEGINNING                                     the mark of the log before its first snapshot
 //! 00000000000003e8.snap                         finished, durable, up to entry 1000
 //! 00000000000007d0.2.new                        being written
 //! 0000000000000bb8.<store ID>.<length>.part     being received, with the sender's store ID
@@ -15,6 +16,7 @@
 //! full already. Recycled segment files are deleted to make space for a snapshot, because the log
 //! can only be compacted after a snapshot.
 
+pub(crate) mod bases;
 mod block_guard;
 pub(crate) mod directory;
 mod file;
@@ -86,6 +88,36 @@ impl FileSnapshots {
             shared: self.shared.clone(),
         }))
     }
+
+    /// Runs `open` on the I/O thread, and returns a reader of the file that it has opened.
+    async fn read(
+        &self,
+        open: impl FnOnce(SnapshotOwner) -> Result<Option<GuardedFile>, StorageError> + Send + 'static,
+    ) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
+        let directory = self.directory.clone();
+        let log = self.log;
+        let shared = self.shared.clone();
+        let opened = self.io_thread.run(move || {
+            open(SnapshotOwner {
+                directory: directory.open()?,
+                log,
+                shared,
+            })
+        });
+        let opened = opened.await?;
+        Ok(opened.map(|file| {
+            Box::new(FileSnapshotReader {
+                file: DropOnIoThread::new(file, &self.io_thread),
+            }) as Box<_>
+        }))
+    }
+
+    /// Keeps the bases of `log` from `first` on. The log may be any log of the data directory.
+    pub(crate) fn keep_bases_of(&self, log: LogId, first: Option<Index>) {
+        if let Some(unwanted) = self.shared.bases.want_from(log, first) {
+            self.io_thread.post(move || bases::remove(unwanted));
+        }
+    }
 }
 
 impl fmt::Debug for FileSnapshots {
@@ -133,30 +165,42 @@ fn remove_partial(directory: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io:
         .try_for_each(|name| directory.remove(&name))
 }
 
-/// Removes all finished snapshots but the newest, and partly received snapshots that are not newer.
-/// Open readers and writers are not affected.
-fn remove_obsolete(directory: &dyn Folder) -> io::Result<()> {
-    let mut indices = finished_indices(directory)?;
-    let Some(newest) = indices.pop().map(file_name) else {
-        return Ok(());
-    };
-    for older in indices.into_iter().map(file_name) {
-        // Without the guard the kernel frees the whole file at once, which only delays the log.
-        let _guard = BlockGuard::acquire(&directory.path().join(&older));
-        directory.remove(&older)?;
+/// Removes all finished snapshots but the newest and the bases of `log` from `first` on, and partly
+/// received snapshots that are not newer. Open readers and writers are not affected.
+fn remove_obsolete(
+    directory: &Arc<dyn Folder>,
+    log: LogId,
+    first: Option<Index>,
+    shared: &Shared,
+) -> io::Result<()> {
+    for name in bases::choose(directory, log, first, shared)? {
+        bases::remove_file(&**directory, &name)?;
     }
-    remove_partial(directory, |name| *name > *newest)
+    match finished_indices(&**directory)?.pop().map(file_name) {
+        Some(newest) => remove_partial(&**directory, |name| *name > *newest),
+        None => Ok(()),
+    }
 }
 
 /// Removes the temporary files that a crash left in the snapshot directory of group 0, and makes
-/// the finished snapshots durable.
-pub(crate) fn remove_leftovers(parent: &dyn Folder) -> Result<(), StorageError> {
-    remove_leftovers_in(&*open_group_0_directory(parent)?)
+/// the finished snapshots durable. The log is compacted up to `compacted`.
+pub(crate) fn remove_leftovers(
+    parent: &dyn Folder,
+    compacted: Index,
+    shared: &Shared,
+) -> Result<(), StorageError> {
+    let directory = open_group_0_directory(parent)?;
+    remove_leftovers_in(&directory, LogId::FIRST, compacted, shared)
 }
 
-/// Removes temporary and obsolete files from the snapshot directory `directory`, and makes the
-/// finished snapshots durable.
-pub(crate) fn remove_leftovers_in(directory: &dyn Folder) -> Result<(), StorageError> {
+/// Removes temporary and obsolete files from the snapshot directory of `log`, and makes the
+/// finished snapshots durable. The log is compacted up to `compacted`.
+pub(crate) fn remove_leftovers_in(
+    directory: &Arc<dyn Folder>,
+    log: LogId,
+    compacted: Index,
+    shared: &Shared,
+) -> Result<(), StorageError> {
     let remove = || {
         for name in directory
             .list()?
@@ -167,14 +211,15 @@ pub(crate) fn remove_leftovers_in(directory: &dyn Folder) -> Result<(), StorageE
         }
         // The newest snapshot must be durable before older snapshots are removed.
         directory.sync()?;
-        remove_obsolete(directory)?;
+        // The bases stay until the node says which of them it wants.
+        remove_obsolete(directory, log, Some(compacted), shared)?;
         // Keep only the newest partly received snapshot.
         let newest_partial = directory
             .list()?
             .into_iter()
             .filter(|name| name.ends_with(PARTIAL))
             .max();
-        remove_partial(directory, |name| newest_partial.as_deref() == Some(name))
+        remove_partial(&**directory, |name| newest_partial.as_deref() == Some(name))
     };
     remove().map_err(StorageError::io("cannot clean up", directory.path()))
 }
@@ -277,22 +322,26 @@ impl SnapshotStorage for FileSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        let directory = self.directory.clone();
-        let log = self.log;
-        let shared = self.shared.clone();
-        let opened = self.io_thread.run(move || {
-            GuardedFile::open_newest(SnapshotOwner {
-                directory: directory.open()?,
-                log,
-                shared,
-            })
-        });
-        let opened = opened.await?;
-        Ok(opened.map(|file| {
-            Box::new(FileSnapshotReader {
-                file: DropOnIoThread::new(file, &self.io_thread),
-            }) as Box<_>
-        }))
+        self.read(GuardedFile::open_newest).await
+    }
+
+    fn keep_bases(&self, first: Option<Index>) {
+        self.keep_bases_of(self.log, first);
+    }
+
+    fn bases(&self) -> Vec<Index> {
+        self.shared.bases.indexes(self.log)
+    }
+
+    async fn open_base(
+        &self,
+        index: Index,
+    ) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
+        if !self.bases().contains(&index) {
+            return Ok(None);
+        }
+        let open = move |owner| GuardedFile::open(owner, index, &bases::name_of(index)).map(Some);
+        self.read(open).await
     }
 }
 
@@ -349,14 +398,21 @@ impl UnfinishedSnapshot {
         Ok(())
     }
 
-    /// Makes the snapshot durable under its final name, and removes the older snapshots.
-    fn finish(&mut self) -> Result<(), StorageError> {
+    /// Makes the snapshot durable under its final name, and removes the older snapshots of `log`
+    /// that are no bases.
+    fn finish(&mut self, log: LogId, shared: &Shared) -> Result<(), StorageError> {
         let file = self.file.take().ok_or(StorageError::Poisoned)?;
         if self
             .newest()
             .is_ok_and(|newest| newest > Some(self.mark.index.0))
         {
             return Ok(()); // a newer snapshot exists, and this file may have been removed already
+        }
+        let directory = &*self.directory;
+        if let Err(error) =
+            bases::save_beginning(directory, log, &self.mark, shared, &self.recycled)
+        {
+            tracing::warn!(%error, "cannot save the log's initial members, so the log cannot go back before its first snapshot");
         }
         let name = file_name(self.mark.index.0);
         let finish = || {
@@ -376,8 +432,12 @@ impl UnfinishedSnapshot {
             self.directory.sync()
         };
         finish().map_err(StorageError::io("cannot finish", &self.path))?;
-        if let Err(error) = remove_obsolete(&*self.directory) {
+        let first = shared.bases.wanted_from(log);
+        if let Err(error) = remove_obsolete(&self.directory, log, first, shared) {
             tracing::warn!(%error, "cannot remove an older snapshot; trying again later");
+        }
+        if directory.is_real() {
+            bases::release_if_short(shared, directory.path(), 0);
         }
         Ok(())
     }
@@ -475,7 +535,7 @@ impl SnapshotWriter for FileSnapshotWriter {
         let shared = self.shared.clone();
         let finish = move || {
             let mut unfinished = lock(&unfinished);
-            unfinished.finish()?;
+            unfinished.finish(log, &shared)?;
             let older =
                 Subject::Snapshot(log, Index::ZERO)..Subject::Snapshot(log, unfinished.mark.index);
             shared.damage.clear(|subject| older.contains(&subject));
@@ -550,16 +610,21 @@ impl GuardedFile {
             );
         }
         let Some(index) = newest else { return Ok(None) };
-        let name = file_name(index.0);
-        let finished = FinishedFile::open(directory, &name)
+        Self::open(owner, index, &file_name(index.0)).map(Some)
+    }
+
+    /// Opens the file `name`, which has the snapshot at `index`.
+    fn open(owner: SnapshotOwner, index: Index, name: &str) -> Result<Self, StorageError> {
+        let directory = &*owner.directory;
+        let finished = FinishedFile::open(directory, name)
             .inspect_err(|error| owner.report(index, error, 0))?;
         let path = directory.path().join(name);
         let guard = BlockGuard::acquire(&path).map_err(StorageError::io("cannot open", &path))?;
-        Ok(Some(Self {
+        Ok(Self {
             finished,
             owner,
             _guard: guard,
-        }))
+        })
     }
 
     fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {

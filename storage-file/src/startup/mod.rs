@@ -49,7 +49,7 @@ pub(crate) fn attach(
         None => None,
     };
     validation::remove_leftovers(&*directory, &spares[usize::from(spare_file.is_some())..])?;
-    snapshots::remove_leftovers(&*directory)?;
+    snapshots::remove_leftovers(&*directory, logs.first.summary.compacted, &resources.shared)?;
     snapshots::copy_identity(&*directory, identity, store, is_substitute)?;
     let recovered = Recovered {
         store,

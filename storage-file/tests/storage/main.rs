@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod bases;
 mod blocking;
 #[cfg(target_os = "linux")]
 mod btrfs;

@@ -110,7 +110,9 @@ pub(crate) async fn log_is_compacted_after_snapshots<E: Engine>() {
     let snapshots = std::fs::read_dir(setup.directory(1).join("snapshots"))
         .unwrap()
         .count();
-    assert!(snapshots <= 2, "{snapshots} snapshot files are left");
+    // `IDENTITY`, the newest snapshot, and the snapshot before the retained entries. The stop may
+    // have interrupted the compaction after a further snapshot.
+    assert!(snapshots <= 4, "{snapshots} snapshot files are left");
 }
 
 pub(crate) async fn snapshot_on_request_is_taken_on_that_node_only<E: Engine>() {

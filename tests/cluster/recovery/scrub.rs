@@ -40,10 +40,11 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Damages the last block of the first snapshot in the data directory `directory`. Returns the
-/// snapshot's file.
+/// Damages the last block of the first group's newest snapshot in the data directory `directory`.
+/// Returns the snapshot's file.
 fn damage_snapshot(directory: &Path) -> PathBuf {
-    let file = files(&directory.join("snapshots"), "snap").remove(0);
+    let first = files(&directory.join("snapshots"), "snap").remove(0);
+    let file = files(first.parent().unwrap(), "snap").pop().unwrap();
     flip_byte(&file, fs::metadata(&file).unwrap().len() - 25);
     file
 }

@@ -16,3 +16,4 @@ pub(crate) mod retention;
 pub(crate) mod shutdown;
 pub(crate) mod site;
 pub(crate) mod slow_apply;
+pub(crate) mod undo;

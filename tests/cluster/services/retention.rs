@@ -1,13 +1,16 @@
 //! The log that a node retains for change streams: by size and by time, and across restarts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use quorate::changes::{ChangeError, ChangePosition};
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::local::MemoryLog;
+use quorate::runtime::IdempotencyKey;
 use quorate::{Node, NodeConfig, StateMachine};
 use quorate_node::internal::NodeInternals;
 use quorate_tests::faulty_log::{DiskFaults, FaultyLog};
@@ -21,6 +24,9 @@ use super::site::{Site, add_once, open_session};
 const HOUR: Duration = Duration::from_secs(3600);
 /// Two and a half times the size of a [`write_round`].
 const KEEP_BYTES: u64 = 5 << 19;
+/// The first number that a state in memory retains after each round: its log reaches back to a
+/// snapshot before [`KEEP_BYTES`].
+const FIRST_IN_MEMORY: [u64; 4] = [0, 0, 0, 1];
 
 /// Adds `number` with a retry, writes 1 MiB more, and takes a snapshot.
 async fn write_round<S: StateMachine>(node: &Node<S>, number: u64) {
@@ -58,10 +64,46 @@ async fn assert_retains<S: StateMachine<Command = Command>>(node: &Node<S>, firs
     .await;
 }
 
+pub(crate) async fn many_retries_leave_change_stream_its_history<E: Engine>() {
+    async fn retry<S: StateMachine<Command = Command>>(node: Node<S>) {
+        // Each retry follows a new command, so that no two retries are adjacent.
+        for chunk in 0..34 {
+            let numbers = (chunk * 500..(chunk + 1) * 500).flat_map(|number| [number; 2]);
+            let attempts = numbers.map(|number| {
+                let key = IdempotencyKey::new(number.to_string()).unwrap();
+                node.propose_with_key(key, Command::Delivered(number))
+            });
+            try_join_all(attempts).await.unwrap();
+        }
+        node.backup(tokio::io::sink()).await.unwrap();
+        check(node).await;
+    }
+    async fn check<S: StateMachine<Command = Command>>(node: Node<S>) {
+        let mut changes = node.changes(ChangePosition::START);
+        let mut numbers = BTreeSet::new();
+        while numbers.len() < 17_000 {
+            if let Command::Delivered(number) = changes.next().await.unwrap().command {
+                assert!(numbers.insert(number), "{number} twice");
+            }
+        }
+        node.shutdown().await;
+    }
+    let [in_memory, on_disk] = [(); 2].map(|()| {
+        let mut site = Site::new(&[1]);
+        site.setup.config.keep_bytes = 16 << 20;
+        site
+    });
+    let start = async || in_memory.start_with::<E, _>(1, <Jobs>::default()).await;
+    retry(start().await.unwrap()).await;
+    check(start().await.unwrap()).await;
+    retry(on_disk.start::<E>(1).await).await;
+    check(on_disk.start::<E>(1).await).await;
+}
+
 pub(crate) async fn keep_bytes_across_restarts_retains_and_bounds_log<E: Engine>() {
-    async fn check<S: StateMachine<Command = Command>>(node: Node<S>, round: u64) {
+    async fn check<S: StateMachine<Command = Command>>(node: Node<S>, first: u64, round: u64) {
         write_round(&node, round).await;
-        assert_retains(&node, round.saturating_sub(1), round).await;
+        assert_retains(&node, first, round).await;
         node.shutdown().await;
     }
     let [in_memory, on_disk] = [(); 2].map(|()| {
@@ -69,10 +111,10 @@ pub(crate) async fn keep_bytes_across_restarts_retains_and_bounds_log<E: Engine>
         site.setup.config.keep_bytes = KEEP_BYTES;
         site
     });
-    for round in 0..4 {
+    for (round, first) in (0..).zip(FIRST_IN_MEMORY) {
         let node = in_memory.start_with::<E, _>(1, Jobs::<false>::default());
-        check(node.await.unwrap(), round).await;
-        check(on_disk.start::<E>(1).await, round).await;
+        check(node.await.unwrap(), first, round).await;
+        check(on_disk.start::<E>(1).await, round.saturating_sub(1), round).await;
     }
 }
 
@@ -81,12 +123,12 @@ pub(crate) async fn keep_bytes_on_restarted_host_retains_log_and_quiesces<E: Eng
     let setup = ClusterSetup::<E>::new("jobs", [1])
         .config(config)
         .for_hosts_on_files();
-    for round in 0..3 {
+    for (round, first) in (0..).zip(FIRST_IN_MEMORY) {
         let host = setup.start_host(1);
         let node = host.group(7, [1], Jobs::<false>::default());
         let node = node.start().unwrap();
         write_round(&node, round).await;
-        assert_retains(&node, round.saturating_sub(1), round).await;
+        assert_retains(&node, first, round).await;
         eventually("the group quiesces", async || {
             !E::CAPABILITIES.leader || host.status().quiescent == 1
         })
@@ -96,7 +138,8 @@ pub(crate) async fn keep_bytes_on_restarted_host_retains_log_and_quiesces<E: Eng
 }
 
 pub(crate) async fn keep_duration_across_restarts_combines_with_keep_bytes<E: Engine>() {
-    let mut setup = ClusterSetup::<E>::new("jobs", [1]).on_files();
+    // A state on disk has no base, so its log retains no more than the options say.
+    let mut site = Site::new(&[1]);
     let clock = SkewedClock::default();
     // The hour of each start, its `keep_bytes`, and the first number that it retains.
     let starts = [
@@ -107,11 +150,11 @@ pub(crate) async fn keep_duration_across_restarts_combines_with_keep_bytes<E: En
         (99, KEEP_BYTES, 3),
     ];
     for (round, (hour, keep_bytes, first)) in (0..).zip(starts) {
-        setup.config = NodeConfig::default()
+        site.setup.config = NodeConfig::default()
             .keep_duration(10 * HOUR)
             .keep_bytes(keep_bytes);
         clock.set_ahead_ms(hour * 3_600_000);
-        let builder = setup.builder(1, Jobs::<false>::default());
+        let builder = site.setup.builder(1, site.state(1)).engine::<E>();
         let node = builder.clock(clock.clone()).start().unwrap();
         write_round(&node, round).await;
         assert_retains(&node, first, round).await;

@@ -30,11 +30,16 @@ const PANICS: Command = Command::Fire(0, 0);
 
 /// A state machine of the jobs, in memory or on disk.
 pub(crate) trait Service: StateMachine<Command = Command> {
+    /// Whether a stopped node can go back before its newest snapshot.
+    const HAS_BASE: bool = false;
+
     fn open(directory: &Path) -> Self;
     fn numbers(&self) -> Vec<u64>;
 }
 
 impl Service for Jobs {
+    const HAS_BASE: bool = true;
+
     fn open(_: &Path) -> Self {
         Self::default()
     }
@@ -144,7 +149,14 @@ async fn recover_from_panic<E: EngineChoice + 'static, S: Service>() {
     }
     let shown = expect(&recover, 0, "this source has 2 commands of it").await;
     assert!(shown.contains("none of it was acknowledged"), "{shown}");
-    for (until, cause) in [("1", "cannot go back"), ("999", "ends before")] {
+    let mut refusals = vec![("999", "ends before")];
+    if S::HAS_BASE {
+        let before_snapshot = format!("recover {directory} --until 2");
+        expect(&before_snapshot, 0, "this source has 4 commands of it").await;
+    } else {
+        refusals.push(("1", "cannot go back"));
+    }
+    for (until, cause) in refusals {
         let refused = expect(&format!("recover {directory} --until {until}"), 1, cause).await;
         assert!(refused.contains("use a position from "), "{refused}");
     }

@@ -7,11 +7,14 @@ use std::ops::{Range, RangeInclusive};
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use quorate_consensus_api::{ChangePosition, Index};
 
-/// Maximum number of runs. Beyond it the oldest runs are dropped, and change streams can no longer
-/// read their entries.
-const RUNS_MAX: usize = 16_384;
+/// Maximum number of runs that are encoded. They take 512 MiB, which still fits into the header of
+/// a snapshot and into a record of a database.
+const ENCODED_RUNS_MAX: usize = 1 << 25;
 
 /// The positions of the commands that are in the log but were not applied.
+///
+/// The list is compacted with the log. A run takes 16 bytes, which is less than any command of it
+/// takes in the log.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Skipped {
     /// The skipped commands are known only for the entries after this index.
@@ -70,6 +73,9 @@ impl Skipped {
         self.known_after = self.known_after.max(index);
         self.runs
             .drain(..self.runs.partition_point(|(run, _)| *run <= index));
+        if self.runs.len() < self.runs.capacity() / 4 {
+            self.runs.shrink_to_fit();
+        }
     }
 
     /// Adds the commands at `offsets` of entry `index`, which follow all commands in the list.
@@ -80,19 +86,22 @@ impl Skipped {
             }
             _ => self.runs.push_back((index, offsets)),
         }
-        if self.runs.len() > RUNS_MAX
-            && let Some((oldest, _)) = self.runs.front()
-        {
-            self.forget_upto(*oldest);
-        }
     }
 
     /// Appends the encoding: `u64` index, `u32` count, and for each run a `u64` index and two `u32`
     /// offsets.
     pub(crate) fn encode(&self, out: &mut impl BufMut) {
-        out.put_u64_le(self.known_after.0);
-        out.put_u32_le(self.runs.len() as u32);
-        for (index, offsets) in &self.runs {
+        self.encode_newest(ENCODED_RUNS_MAX, out);
+    }
+
+    /// Encodes the newest `runs_max` runs, as a list that is complete only after the other runs.
+    fn encode_newest(&self, runs_max: usize, out: &mut impl BufMut) {
+        let omitted = self.runs.len().saturating_sub(runs_max);
+        let last_omitted = self.runs.range(..omitted).next_back();
+        let known_after = last_omitted.map_or(self.known_after, |(index, _)| *index);
+        out.put_u64_le(known_after.0);
+        out.put_u32_le((self.runs.len() - omitted) as u32);
+        for (index, offsets) in self.runs.range(omitted..) {
             out.put_u64_le(index.0);
             out.put_u32_le(offsets.start);
             out.put_u32_le(offsets.end);
@@ -141,12 +150,24 @@ mod tests {
     }
 
     #[test]
-    fn skipped_beyond_limit_raises_known_index() {
+    fn skipped_after_compaction_frees_its_memory() {
         let mut skipped = Skipped::default();
-        (1..=RUNS_MAX as u64 + 5).for_each(|index| skipped.push(Index(index), 0..1));
-        assert_eq!(
-            (skipped.runs.len(), skipped.known_after()),
-            (RUNS_MAX, Index(5))
-        );
+        (1..=20_000).for_each(|index| skipped.push(Index(index), 0..1));
+        assert_eq!(skipped.known_after(), Index::ZERO);
+        skipped.forget_upto(Index(19_990));
+        assert_eq!(skipped.runs.len(), 10);
+        assert!(skipped.runs.capacity() < 100);
+    }
+
+    #[test]
+    fn encoding_beyond_limit_raises_known_index() {
+        let mut skipped = Skipped::default();
+        (1..=8).for_each(|index| skipped.push(Index(index), 0..1));
+        let mut bytes = Vec::new();
+        skipped.encode_newest(3, &mut bytes);
+        let mut decoded = Skipped::default();
+        decoded.extend_from(&mut bytes.into()).unwrap();
+        skipped.forget_upto(Index(5));
+        assert_eq!(decoded, skipped);
     }
 }

@@ -361,6 +361,15 @@ impl ApplyQueue {
         }
     }
 
+    /// Returns the first index that `keep_bytes` retains behind a snapshot at `index`.
+    pub(super) fn keep_bytes_from(&self, index: Index) -> Index {
+        if self.compaction == Compaction::Begun {
+            index.next()
+        } else {
+            self.usual_offsets.back_from(index, self.config.keep_bytes)
+        }
+    }
+
     /// Returns the first index to retain according to `keep_bytes`, and to `keep_bytes_max` for
     /// members that need the log from `needed` on.
     fn tail_from(&mut self, index: Index, needed: Index) -> Index {
@@ -369,11 +378,7 @@ impl ApplyQueue {
             keep_bytes_max,
             ..
         } = *self.config;
-        let usual = if self.compaction == Compaction::Begun {
-            index.next()
-        } else {
-            self.usual_offsets.back_from(index, keep_bytes)
-        };
+        let usual = self.keep_bytes_from(index);
         let lowest_allowed = self.lagging_offsets.back_from(index, keep_bytes_max);
         // If only the entry count triggers snapshots, nothing else bounds the sampled offsets.
         self.usual_offsets.forget_before(usual);

@@ -295,18 +295,22 @@ impl Apply {
         let is_free = |mark: &mut SnapshotMark| needed > mark.index;
         let mark = new.or_else(|| retention.retained_behind.take_if(is_free))?;
         let mut history_from = self.history_from(log, log_clock, cx);
+        let mut keep_from_min = self.repairs.keep_from_min();
+        if self.queue.lacks_first_snapshot() {
+            keep_from_min = keep_from_min.max(SECOND_ENTRY);
+            history_from = history_from.max(SECOND_ENTRY);
+        }
+        let replay_from =
+            self.replay_from(mark.index, history_from, keep_from_min, log, &cx.config);
+        let history_from = replay_from.unwrap_or(history_from);
         let Self {
             queue,
             retention,
-            repairs,
             history,
             ..
         } = self;
-        if queue.lacks_first_snapshot() {
-            history_from = history_from.max(SECOND_ENTRY);
-        }
         let usual = queue.keep_from(mark.index, needed);
-        let keep_from = usual.min(history_from).max(repairs.keep_from_min());
+        let keep_from = usual.min(history_from).max(keep_from_min);
         history.held_behind = (history_from < usual).then(|| mark.clone());
         retention.retained_behind = (needed <= mark.index).then(|| mark.clone());
         Some(Event::SnapshotTaken { mark, keep_from })

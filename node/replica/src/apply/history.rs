@@ -33,6 +33,8 @@ pub(crate) struct History {
     pub(super) held_behind: Option<SnapshotMark>,
     /// Whether the last health check has found the log's disk nearly full.
     pub(super) is_disk_low: bool,
+    /// The indexes of the storage's bases, as of the start or of the last snapshot.
+    pub(super) bases: Vec<Index>,
 }
 
 /// The measurement of the entries behind the snapshot that the node has started with.
@@ -60,7 +62,7 @@ impl History {
             })
         });
         // A node that starts on a full disk may be unable to take another snapshot.
-        let held_behind = if earlier.is_some() && !config.keep_duration.is_zero() {
+        let held_behind = if earlier.is_some() {
             summary.snapshot.clone().filter(|mark| mark.index == start)
         } else {
             None
@@ -71,7 +73,14 @@ impl History {
             earlier,
             held_behind,
             is_disk_low: false,
+            bases: Vec::new(),
         }
+    }
+
+    /// Returns whether the disk has no room for more than `keep_bytes`.
+    #[inline]
+    pub(super) fn lacks_space<M>(&self, log: &LogState<M>) -> bool {
+        self.is_disk_low || log.disk_space.is_full()
     }
 
     /// Returns whether `load` belongs to the measurement. The state machine reads only entries
@@ -146,8 +155,7 @@ impl Apply {
         cx: &mut Context,
     ) -> Index {
         let history = &mut self.history;
-        let lacks_space = history.is_disk_low || log.disk_space.is_full();
-        let now = if lacks_space || cx.config.keep_duration.is_zero() {
+        let now = if history.lacks_space(log) || cx.config.keep_duration.is_zero() {
             None
         } else {
             let log_time = log_clock.log_time(cx.now).unwrap_or_default();
@@ -198,13 +206,19 @@ impl Apply {
         }
     }
 
-    /// Frees the entries that only `keep_duration` retains, because the disk lacks space.
+    /// Frees the entries that only `keep_duration` or a base retains, because the disk lacks space.
     #[cold]
     pub(crate) fn free_history(&mut self, cx: &mut Context) {
-        if self.history.held_behind.is_some() && !cx.config.keep_duration.is_zero() {
+        if self.history.held_behind.is_none() {
+            return;
+        }
+        let has_duration = !cx.config.keep_duration.is_zero();
+        if has_duration {
             cx.warn(
                 "the disk is nearly full, so the log ignores keep_duration; free space or enlarge the disk".to_owned(),
             );
+        }
+        if has_duration || !self.history.bases.is_empty() {
             self.compact_again();
         }
     }

@@ -2,6 +2,7 @@
 //! how much log is retained.
 
 pub(crate) mod apply_queue;
+mod bases;
 pub(crate) mod committed_entries;
 mod history;
 pub(crate) mod log_offsets;

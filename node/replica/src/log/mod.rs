@@ -24,6 +24,8 @@ use crate::health::local::{SlowSyncs, disk_full};
 #[derive(Debug)]
 pub(crate) struct LogState<M> {
     commit: Index,
+    /// The highest commit index that is written to the log, or queued for it.
+    watermark: Index,
     /// The last compacted index.
     compacted: Index,
     pub(crate) cache: Cache,
@@ -42,6 +44,7 @@ impl<M> LogState<M> {
     pub(crate) fn new(config: &NodeConfig, commit: Index, compacted: Index) -> Self {
         Self {
             commit,
+            watermark: commit,
             compacted,
             cache: Cache::new(config.cache_bytes_max),
             writes: WritePipeline::default(),
@@ -57,6 +60,10 @@ impl<M> LogState<M> {
     }
 
     /// Returns the last compacted index.
+    pub(crate) const fn watermark(&self) -> Index {
+        self.watermark
+    }
+
     pub(crate) const fn compacted(&self) -> Index {
         self.compacted
     }
@@ -100,7 +107,8 @@ impl<M> LogState<M> {
                     self.cache.compact(*upto);
                 }
                 Op::HardState(_) => has_hard_state = true,
-                Op::SnapshotMark(_) | Op::Watermark(_) => {}
+                Op::Watermark(index) => self.watermark = self.watermark.max(*index),
+                Op::SnapshotMark(_) => {}
             }
         }
         self.writes.queue(

@@ -150,6 +150,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.log.compacted()
     }
 
+    /// Returns the argument for
+    /// [`SnapshotStorage::keep_bases`](quorate_consensus_api::SnapshotStorage::keep_bases).
+    #[inline]
+    pub fn bases_from(&self) -> Option<Index> {
+        self.apply.bases_from(&self.log, &self.cx.config)
+    }
+
     /// Returns whether the stagger made the last snapshot begin before the end of its interval.
     pub const fn is_snapshot_early(&self) -> bool {
         self.apply.is_snapshot_early()

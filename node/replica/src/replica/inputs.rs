@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{
-    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, NodeId, Repair, SessionOp,
+    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, NodeId, Op, Repair, SessionOp,
     SnapshotMark, StopCause, StorageError, Time, WriteSeq,
 };
 
@@ -234,6 +234,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Reports the [bases](quorate_consensus_api::SnapshotStorage::bases) of the snapshot storage.
+    /// Call it at the start, and before [`snapshot_taken`](Self::snapshot_taken).
+    pub fn set_bases(&mut self, bases: Vec<Index>) {
+        self.apply.set_bases(bases);
+    }
+
     /// Requests a snapshot and a compaction, because a host's shared log needs the space.
     /// `keep_bytes` does not apply to that compaction.
     pub fn request_compaction(&mut self) {
@@ -431,6 +437,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.apply.fail_snapshot_waiters(&error, &mut self.cx);
             self.stopped = Some(cause);
         }
+    }
+
+    /// Stops the replica like [`stop`](Self::stop), after a last write that records its commit
+    /// index. A recovery or a replay of the log then knows which entries are committed.
+    pub fn shut_down(&mut self) {
+        let commit = self.log.commit();
+        let is_recorded = commit <= self.log.watermark().max(self.apply.snapshot());
+        if self.stopped.is_none() && !is_recorded && !self.log.disk_space.is_full() {
+            self.effects.write(Op::Watermark(commit));
+            self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+            self.out.write = Some(self.log.writes.last_write(self.out.write.take()));
+        }
+        self.stop(StopCause::ShutDown);
     }
 
     /// Fails all reads and all commands that are not proposed yet, before a graceful stop.

@@ -117,6 +117,7 @@ impl<S: StateMachine, D> Node<S, D> {
         taken_at: LogTime,
         is_local: bool,
     ) -> Result<BackupInfo, Error> {
+        // The header may be longer than a chunk, but its time and version come first.
         let first_chunk = read_chunk(snapshot, 0).await?;
         let header =
             SnapshotHeader::read_from(&mut &*first_chunk).map_err(|failure| refused(failure.0))?;

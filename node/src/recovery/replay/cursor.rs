@@ -99,9 +99,11 @@ impl Cursor {
     }
 
     /// Reads the next entries, if there are any.
-    fn read(&mut self, applier: &AnyApplier) -> Result<(), HistoryError> {
+    fn read(&mut self, applier: &mut AnyApplier) -> Result<(), HistoryError> {
         // A database may keep its unflushed transactions in memory.
         applier.flush()?;
+        // No change stream reads the applied entries.
+        applier.log_compacted(applier.applied());
         if self.progress_shown.elapsed() >= PROGRESS_INTERVAL {
             self.progress_shown = Instant::now();
             tracing::info!(

@@ -155,7 +155,7 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         let recorded = stop_record.as_ref().map_or(Index::ZERO, |it| it.committed);
         let committed = summary.watermark.max(recorded).min(last).max(covered);
         // Until the log has recorded a received snapshot, its older entries may be uncommitted.
-        let before_first = if covered == marked {
+        let before_first = if covered == marked || summary.watermark >= covered {
             summary.compacted
         } else {
             covered
@@ -228,17 +228,26 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         self.stop_record.as_ref()
     }
 
-    /// Returns the log as a history: its newest snapshot, and its entries up to
+    /// Returns the log as a history: its snapshots, and its entries up to
     /// [`last`](Self::last). `quorate::offline::Survivor` is the history of a data directory.
     pub fn history(&self) -> impl History + use<E, L> {
         let mut info = HistoryInfo::new(self.cluster.clone(), self.kind.name.0, self.last);
         info.committed = self.committed;
+        let snapshots = self.log.snapshots();
+        let mut bases = snapshots.bases();
+        bases.retain(|base| {
+            let first = base.next();
+            !self.needs_database
+                && first >= self.first
+                && self.summary.first_hole(first) > self.last
+        });
         LogHistory {
+            bases,
             info,
             hard_state: self.hard_state.clone(),
             first_membership: self.first_membership.clone(),
             needs_database: self.needs_database,
-            snapshots: self.log.snapshots(),
+            snapshots,
             reader: self.log.reader(),
         }
     }

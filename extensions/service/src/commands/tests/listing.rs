@@ -111,6 +111,30 @@ async fn log_follows_member_and_lists_command_that_panics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn commands_on_stopped_node_reach_before_backup() {
+    let mut shell = Shell::new(&in_memory());
+    let member = shell.serve(&in_memory(), "a", "data").await;
+    for (number, command) in [(1, "snapshot"), (2, "backup backup")] {
+        shell.ok(&format!(r#"call {{"Add":{number}}}"#));
+        shell.ok(command);
+    }
+    shell.ok(r#"call {"Add":4}"#);
+    member.stop().await;
+    let positions = shell.column("log data", "position");
+    assert_eq!(shell.column("replay data", "position"), positions);
+    let second = positions[1].as_str().unwrap();
+    let replayed = shell.column(&format!("replay data --from {second}"), "position");
+    assert_eq!(replayed, positions[1..]);
+    shell.ok(&format!("rehearse data --from {second} --record responses"));
+    let loss = shell.ok(&format!("recover data --until {second}"));
+    assert!(loss.contains("has 2 commands of it"), "{loss}");
+    for shown in [loss, shell.ok("log data"), shell.ok("recover data")] {
+        let doubts = ["not known", "does not know", "may never have been"];
+        assert!(!doubts.iter().any(|doubt| shown.contains(doubt)), "{shown}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn log_of_state_on_disk_reaches_before_checkpoint() {
     let mut shell = Shell::new(&on_disk());
     let member = shell.serve(&on_disk(), "a", "data").await;
