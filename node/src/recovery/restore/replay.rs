@@ -78,6 +78,8 @@ impl<'a> Replay<'a> {
             if let Err(failure) = self.applier.apply_all(&entries, &|_| false) {
                 return Err(self.explain(failure).into());
             }
+            // The new log lacks these entries, so no change stream reads them.
+            self.applier.log_compacted(self.applied());
             if reported_at.elapsed() >= PROGRESS_INTERVAL {
                 reported_at = Instant::now();
                 tracing::info!(
