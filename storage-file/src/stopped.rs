@@ -180,7 +180,8 @@ impl LogStorage for StoppedLog {
         let shared = &self.log.resources.shared;
         *shared.logs() = found.logs;
         let snapshots = self.snapshot_directory().open()?;
-        snapshots::bases::choose(&snapshots, id, Some(outline.compacted), shared)
+        let first_base = snapshots::bases::first_usable(&outline);
+        snapshots::bases::choose(&snapshots, id, first_base, shared)
             .map_err(StorageError::io("cannot list", snapshots.path()))?;
         Ok(Recovered {
             store: id.store(store),

@@ -297,12 +297,14 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         keep_duration_across_restarts_combines_with_keep_bytes,
         keep_duration_without_restart_expires_at_later_snapshot,
         keep_duration_on_low_or_full_disk_retains_only_keep_bytes,
+        base_on_low_or_full_disk_is_released_with_its_log,
         keep_duration_holds_when_shared_log_requests_compaction,
     }
     undo {
         undo_after_backups_and_restarts_reaches_every_position,
         undo_after_change_of_members_begins_with_initial_members,
         undo_of_hosted_group_survives_snapshots_and_restarts,
+        undo_after_received_snapshot_begins_at_that_snapshot,
         undo_within_moving_history_needs_few_snapshots,
         node_without_history_keeps_one_snapshot,
         clean_stop_records_commit_index_on_every_member,

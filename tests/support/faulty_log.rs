@@ -23,11 +23,11 @@ pub struct DiskFaults {
     pub panics: AtomicBool,
 }
 
-/// A log in memory, with the faults of its disk.
-pub struct FaultyLog(pub MemoryLog, pub Arc<DiskFaults>);
+/// A log, by default in memory, with the faults of its disk.
+pub struct FaultyLog<L = MemoryLog>(pub L, pub Arc<DiskFaults>);
 
-impl LogStorage for FaultyLog {
-    type Reader = <MemoryLog as LogStorage>::Reader;
+impl<L: LogStorage> LogStorage for FaultyLog<L> {
+    type Reader = L::Reader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         self.0.attach(identity)

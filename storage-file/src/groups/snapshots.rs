@@ -182,8 +182,12 @@ pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), Stor
         return Ok(());
     }
     let files = shared.snapshot_directories.for_log(id, shared.store);
-    let compacted = snapshots::bases::compacted(&files.shared, id);
-    snapshots::remove_leftovers_in(&files.directory.open()?, id, compacted, &files.shared)
+    let logs = files.shared.logs();
+    let first_base = logs
+        .get(id)
+        .and_then(|log| snapshots::bases::first_usable(&log.summary));
+    drop(logs);
+    snapshots::remove_leftovers_in(&files.directory.open()?, id, first_base, &files.shared)
 }
 
 /// Deletes the snapshots of a removed log in the background, then notifies `done`.

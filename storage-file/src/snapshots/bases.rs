@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_consensus_api::{DiskSpace, Index, SnapshotMark};
+use quorate_consensus_api::{DiskSpace, Index, LogSummary, SnapshotMark};
 use quorate_durable::internal::Space;
 
 use super::block_guard::BlockGuard;
@@ -68,10 +68,9 @@ pub(crate) fn choose(
     Ok(obsolete)
 }
 
-/// Returns the last index that is compacted in `log`.
-pub(crate) fn compacted(shared: &Shared, log: LogId) -> Index {
-    let logs = shared.logs();
-    logs.get(log).map_or_default(|log| log.summary.compacted)
+/// Returns the lowest index at which the log `summary` can be replayed, if it has any entry.
+pub(crate) fn first_usable(summary: &LogSummary) -> Option<Index> {
+    (summary.last() > summary.compacted).then_some(summary.compacted)
 }
 
 /// Writes the base at index 0, if the log is about to replace its initial membership with the mark

@@ -183,22 +183,22 @@ fn remove_obsolete(
 }
 
 /// Removes the temporary files that a crash left in the snapshot directory of group 0, and makes
-/// the finished snapshots durable. The log is compacted up to `compacted`.
+/// the finished snapshots durable. The bases from `first_base` on stay.
 pub(crate) fn remove_leftovers(
     parent: &dyn Folder,
-    compacted: Index,
+    first_base: Option<Index>,
     shared: &Shared,
 ) -> Result<(), StorageError> {
     let directory = open_group_0_directory(parent)?;
-    remove_leftovers_in(&directory, LogId::FIRST, compacted, shared)
+    remove_leftovers_in(&directory, LogId::FIRST, first_base, shared)
 }
 
 /// Removes temporary and obsolete files from the snapshot directory of `log`, and makes the
-/// finished snapshots durable. The log is compacted up to `compacted`.
+/// finished snapshots durable. The bases from `first_base` on stay.
 pub(crate) fn remove_leftovers_in(
     directory: &Arc<dyn Folder>,
     log: LogId,
-    compacted: Index,
+    first_base: Option<Index>,
     shared: &Shared,
 ) -> Result<(), StorageError> {
     let remove = || {
@@ -211,8 +211,7 @@ pub(crate) fn remove_leftovers_in(
         }
         // The newest snapshot must be durable before older snapshots are removed.
         directory.sync()?;
-        // The bases stay until the node says which of them it wants.
-        remove_obsolete(directory, log, Some(compacted), shared)?;
+        remove_obsolete(directory, log, first_base, shared)?;
         // Keep only the newest partly received snapshot.
         let newest_partial = directory
             .list()?

@@ -49,7 +49,9 @@ pub(crate) fn attach(
         None => None,
     };
     validation::remove_leftovers(&*directory, &spares[usize::from(spare_file.is_some())..])?;
-    snapshots::remove_leftovers(&*directory, logs.first.summary.compacted, &resources.shared)?;
+    // The bases stay until the node says which of them it wants.
+    let first_base = snapshots::bases::first_usable(&logs.first.summary);
+    snapshots::remove_leftovers(&*directory, first_base, &resources.shared)?;
     snapshots::copy_identity(&*directory, identity, store, is_substitute)?;
     let recovered = Recovered {
         store,

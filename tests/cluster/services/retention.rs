@@ -20,6 +20,7 @@ use quorate_tests::wait::eventually;
 use quorate_tests::{ClusterSetup, short_segments};
 
 use super::site::{Site, add_once, open_session};
+use super::undo::count_snapshots;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// Two and a half times the size of a [`write_round`].
@@ -202,6 +203,31 @@ pub(crate) async fn keep_duration_on_low_or_full_disk_retains_only_keep_bytes<E:
             node.health().await;
         }
         assert_retains(&node, 2, 3).await;
+    }
+}
+
+pub(crate) async fn base_on_low_or_full_disk_is_released_with_its_log<E: Engine>() {
+    for used_percent in [90, 100] {
+        let config = NodeConfig::default()
+            .keep_bytes(KEEP_BYTES)
+            .health_interval(Duration::ZERO);
+        let setup = ClusterSetup::<E>::new("jobs", [1]).config(config);
+        let setup = setup.on_files();
+        let faults = Arc::new(DiskFaults::default());
+        let log = FaultyLog(setup.log(1), faults.clone());
+        let node = setup.builder_on(1, Jobs::<false>::default(), log);
+        let node = node.start().unwrap();
+        for round in 0..3 {
+            write_round(&node, round).await;
+        }
+        assert_retains(&node, 0, 2).await;
+        faults.used_percent.store(used_percent, Relaxed);
+        if used_percent < 100 {
+            node.health().await;
+        }
+        assert_retains(&node, 1, 2).await;
+        node.shutdown().await;
+        assert_eq!(count_snapshots(&setup.directory(1)), 1);
     }
 }
 

@@ -38,7 +38,7 @@ fn assert_reaches(source: &ReplayBuilder, states: &[(ChangePosition, State)]) {
 }
 
 /// Returns the number of snapshots with data in the log's `directory`.
-fn count_snapshots(directory: &Path) -> usize {
+pub(super) fn count_snapshots(directory: &Path) -> usize {
     let files = fs::read_dir(directory.join("snapshots")).unwrap();
     let paths = files.map(|file| file.unwrap().path());
     paths
@@ -107,6 +107,37 @@ pub(crate) async fn undo_of_hosted_group_survives_snapshots_and_restarts<E: Engi
         host.shutdown().await;
     }
     assert_reaches(&replay(setup.directory(1)).group(7), &states);
+}
+
+pub(crate) async fn undo_after_received_snapshot_begins_at_that_snapshot<E: Engine>() {
+    let mut setup = ClusterSetup::<E>::new("jobs", 1..=3).on_files();
+    let lagging = setup.builder(3, State::default());
+    setup.config = NodeConfig::default().keep_bytes(0).keep_bytes_max(0);
+    let others = [1, 2].map(|id| setup.start_node(id, State::default()));
+    let lagging = lagging.start().unwrap();
+    let (before_gap, _) = add(&lagging, 1).await;
+    lagging.take_snapshot().await.unwrap();
+    stop([lagging]).await;
+    for _ in 0..3 {
+        let write = async || others[0].propose_noop(vec![0; 4 << 10].into()).await;
+        eventually("a write", write).await;
+    }
+    for node in &others {
+        eventually("a read", async || node.read(|_| ()).await).await;
+        node.take_snapshot().await.unwrap();
+    }
+    setup.config = NodeConfig::default();
+    let node = setup.start_node(3, State::default());
+    eventually("the snapshot", async || node.read(|_| ()).await).await;
+    let after_gap = add(&node, 2).await;
+    add(&node, 3).await;
+    node.take_snapshot().await.unwrap();
+    stop(others.into_iter().chain([node])).await;
+    let source = replay(setup.directory(3));
+    assert_reaches(&source, &[after_gap]);
+    let refused = source.from(before_gap).open(State::default()).unwrap_err();
+    assert!(refused.to_string().contains("cannot go back"), "{refused}");
+    assert_eq!(count_snapshots(&setup.directory(3)), 2);
 }
 
 pub(crate) async fn undo_within_moving_history_needs_few_snapshots<E: Engine>() {

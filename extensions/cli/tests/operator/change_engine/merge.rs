@@ -24,23 +24,30 @@ impl Crashed {
         let machines = Machines::new();
         let nodes = machines.start_all(engine);
         read_sum(&nodes[0]).await;
-        let (common, _) = eventually("a write", async || nodes[0].propose_indexed(1).await).await;
-        for node in &nodes {
-            assert_eq!(read_sum(node).await, 1);
-        }
+        eventually("a write", async || nodes[0].propose(1).await).await;
         stop(nodes).await;
-        let crashed = Self {
+        let mut crashed = Self {
             machines,
             engine,
-            common,
+            common: Index::ZERO,
         };
+        // A stop records the commit index, and no crash replaces an entry up to that index.
+        crashed.common = eventually("equal commit indexes", async || {
+            let nodes = crashed.machines.start_all(engine);
+            for node in &nodes {
+                assert_eq!(read_sum(node).await, 1);
+            }
+            stop(nodes).await;
+            let committed = [1, 2, 3].map(|id| crashed.open(id).1);
+            (committed == [committed[0]; 3]).then_some(committed[0])
+        })
+        .await;
         (1..=3).for_each(|id| crashed.set_tail(id, []));
         crashed
     }
 
-    /// Replaces the entries after `common`. Each new entry has its distance from `common`, and its
-    /// term or ballot.
-    fn set_tail<const N: usize>(&self, id: u64, tail: [(u64, u64, Entry); N]) {
+    /// Opens the log of member `id`, and returns it with its recorded commit index.
+    fn open(&self, id: u64) -> (FileLog, Index) {
         let mut log = FileLog::open(self.machines.path(id)).unwrap();
         let identity = Identity {
             cluster: ClusterName::new("orders").unwrap(),
@@ -49,7 +56,14 @@ impl Crashed {
             store: StoreId::default(),
             incarnation: Incarnation::default(),
         };
-        log.attach(&identity).unwrap();
+        let committed = log.attach(&identity).unwrap().outline.watermark;
+        (log, committed)
+    }
+
+    /// Replaces the entries after `common`. Each new entry has its distance from `common`, and its
+    /// term or ballot.
+    fn set_tail<const N: usize>(&self, id: u64, tail: [(u64, u64, Entry); N]) {
+        let (mut log, _) = self.open(id);
         let puts = tail.map(|(distance, number, entry)| {
             Op::Put(Entry {
                 index: Index(self.common.0 + distance),
