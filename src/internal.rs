@@ -4,7 +4,7 @@
 pub use quorate_client::internal::*;
 pub use quorate_node::internal::{
     CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
-    RecoveryInternals, ServiceSignature, approximate, byte_size, caught,
+    RecoveryInternals, ServiceSignature, WallTimes, approximate, byte_size, caught,
 };
 pub use quorate_text::{program_name, set_program_name};
 

@@ -118,6 +118,7 @@ fn survey(directory: &Path, reads_all: bool, options: &Options) -> Result<bool, 
             "cluster_id": id.to_string(),
             "ranges": survey.ranges.iter().map(range_json).collect::<Vec<_>>(),
             "faults": survey.faults,
+            "missing_newest": survey.missing_newest,
         });
         print(&format!("{json}\n"))?;
     } else {
@@ -133,7 +134,8 @@ fn survey(directory: &Path, reads_all: bool, options: &Options) -> Result<bool, 
 fn print_unreadable(directory: &Path, fault: &str, options: &Options) -> Result<(), Explanation> {
     let text = if options.json {
         let directory = directory.display().to_string();
-        json!({ "directory": directory, "ranges": [], "faults": [fault] }).to_string()
+        json!({ "directory": directory, "ranges": [], "faults": [fault], "missing_newest": [] })
+            .to_string()
     } else {
         format!(
             "Fault: {}\nNothing can be restored without a base. Take it from another copy.",
@@ -177,8 +179,14 @@ fn survey_text(survey: &ArchiveSurvey, has_read_all: bool) -> String {
         text += "\nFault: ";
         text += &printable(fault);
     }
+    for missing in &survey.missing_newest {
+        text += "\nNote: ";
+        text += &printable(missing);
+    }
     if !survey.faults.is_empty() {
         text += "\nThe ranges above can still be restored. For the rest, take these files from another copy.\n";
+    } else if !survey.missing_newest.is_empty() {
+        text += "\nOnly files of the archiver's last minutes are missing, as in a copy that was made while it ran. The ranges above can be restored. For the rest, copy the archive again.\n";
     } else if has_read_all {
         text += "\nAll files are intact.\n";
     }

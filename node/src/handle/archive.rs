@@ -10,6 +10,9 @@ use crate::handle::Node;
 use crate::handle::changes::ChangeError;
 use crate::handle::request::{HealthRequest, Request};
 
+/// Size in bytes from which a response to an archiver takes no further read of about 1 MiB.
+const SUPPLY_BYTES: usize = 3 << 20;
+
 /// The last entry that an archive has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ArchiveTail {
@@ -46,7 +49,7 @@ wire!(ArchiveSource {
 /// What a member's log has after the last entry of an archive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Continuation {
-    /// The next committed entries, of about 1 MiB. Empty if the member has none yet.
+    /// The next committed entries, of up to about 4 MiB. Empty if the member has none yet.
     Entries(Vec<Entry>),
     /// The member no longer has the next entry.
     Compacted,
@@ -90,11 +93,29 @@ impl<S: StateMachine, D> Node<S, D> {
             if entries.remove(0).checksum != checksum {
                 return Ok(Continuation::Diverged);
             }
+            self.read_further(&mut entries, tail.index).await;
             if !entries.is_empty() {
                 return Ok(Continuation::Entries(entries));
             }
         }
         self.entries_from(tail.index.next()).await
+    }
+
+    /// Extends the `entries` after the entry `after`, so that an archiver that is behind needs fewer
+    /// round trips. Its next request reports a failure.
+    async fn read_further(&self, entries: &mut Vec<Entry>, after: Index) {
+        let size = |entries: &[Entry]| entries.iter().map(Entry::record_len).sum::<usize>();
+        let mut bytes = size(entries);
+        let applied = self.archive_source().map_or(after, |source| source.applied);
+        while bytes < SUPPLY_BYTES
+            && let last = entries.last().map_or(after, |entry| entry.index)
+            && last < applied
+            && let Ok(Continuation::Entries(further)) = self.entries_from(last.next()).await
+            && !further.is_empty()
+        {
+            bytes += size(&further);
+            entries.extend(further);
+        }
     }
 
     async fn entries_from(&self, index: Index) -> Result<Continuation, Error> {

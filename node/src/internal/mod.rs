@@ -3,7 +3,7 @@
 mod methods;
 
 pub use quorate_replica::internal::{
-    Activity, AdminRefusal, ArchiveProgress, ArchiveReport, ClusterContinuation,
+    Activity, AdminRefusal, ArchiveProgress, ArchiveReport, ClockRecord, ClusterContinuation,
     ClusterVersionInternals, HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED, UNIQUE_SESSION,
     WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
 };
@@ -32,7 +32,7 @@ pub use crate::recovery::backup::format::{CheckedReader, PARTITIONS_BACKUP_MAGIC
 pub use crate::recovery::backup::signature::ServiceSignature;
 pub use crate::recovery::history::{
     BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
-    LoggedCommand, Loss, ParseUntilError, Until, entries_until,
+    LoggedCommand, Loss, ParseUntilError, Until, WallTimes, entries_until,
 };
 pub use crate::recovery::replay::{
     Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, ReplayStart, Step,

@@ -119,7 +119,7 @@ impl<S: StateMachine> Restorer<'_, S> {
         let at = *rng.pick(&candidates)?;
         let (until, kept) = if rng.one_in(3) {
             let kept = commands.clone().filter(|it| it.at.time < at.time);
-            (Until::Time(at.time), kept.count())
+            (Until::LogTime(at.time), kept.count())
         } else {
             let position = ChangePosition::from(at);
             (position.into(), history.commands.range(..position).count())

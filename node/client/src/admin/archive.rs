@@ -85,6 +85,12 @@ impl MemberClient {
         Index::take_all(response).ok()
     }
 
+    /// Returns the name of the member's engine, or `None` if the member does not respond.
+    pub(crate) async fn engine(&self) -> Option<String> {
+        let (_, status) = self.admin.statuses().await.pop()?;
+        Some(status.ok()?.engine.to_string())
+    }
+
     /// Sends the report about an archive of `cluster`, and returns the member's state.
     pub(crate) async fn report_archive(
         &self,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join;
-use quorate_consensus_api::{ClusterId, Index};
+use quorate_consensus_api::{ClusterId, Index, LogTime};
 use quorate_node::BackupInfo;
 use tokio::io::{AsyncReadExt, DuplexStream, duplex};
 use tokio::sync::{oneshot, watch};
@@ -36,15 +36,17 @@ pub(super) struct BaseJob {
 
 impl BaseJob {
     /// Begins a base of `cluster` from `member`. The base must be newer than the entry `after`.
+    /// No state before the wall time `cutoff` is kept.
     pub(super) fn begin(
         directory: Directory,
         member: Arc<Member>,
         cluster: ClusterId,
         after: Index,
+        cutoff: LogTime,
     ) -> Self {
         let (sender, progress) = watch::channel(Progress::default());
         let task = tokio::spawn(async move {
-            let staged = stage(&directory, &member, cluster, after, sender).await;
+            let staged = stage(&directory, &member, cluster, after, cutoff, sender).await;
             let address = member.client.address();
             staged.map_err(|cause| format!("no base from the member at {address}: {cause}"))
         });
@@ -77,6 +79,7 @@ async fn stage(
     member: &Member,
     cluster: ClusterId,
     after: Index,
+    cutoff: LogTime,
     progress: watch::Sender<Progress>,
 ) -> Result<BackupInfo, String> {
     let probed = member.read(Some(cluster), None, 0).await;
@@ -99,7 +102,7 @@ async fn stage(
         if info.index <= after {
             return Err("the cluster is behind the archive".to_owned());
         }
-        store(directory, from, info, &progress).await
+        store(directory, from, info, cutoff, &progress).await
     };
     let (received, stored) = join(receiving, storing).await;
     // The client sees an error of the disk only as a broken pipe.
@@ -112,10 +115,11 @@ async fn store(
     directory: &Directory,
     mut from: DuplexStream,
     info: BackupInfo,
+    cutoff: LogTime,
     progress: &watch::Sender<Progress>,
 ) -> Result<(), String> {
     let state_bytes = info.state_bytes;
-    let staging = directory.run(move |writer| writer.stage_base(state_bytes));
+    let staging = directory.run(move |writer| writer.stage_base(state_bytes, cutoff));
     let mut file = staging.await?;
     progress.send_modify(|progress| progress.info = Some(info));
     loop {

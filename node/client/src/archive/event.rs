@@ -25,7 +25,7 @@ pub enum ArchiverEvent {
     Archived {
         /// The last entry.
         index: Index,
-        /// The log time of that entry.
+        /// The wall time of that entry.
         time: LogTime,
     },
     /// A base is being written.

@@ -5,17 +5,19 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::join;
 use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{ClusterId, GroupId, Index, LogTime};
 use quorate_node::BackupInfo;
 use quorate_node::internal::{
     ArchiveEnd, ArchiveHead, ArchiveProgress, ArchiveReport, ArchiveTail, ArchiveWriter,
-    BackupInfoInternals, EntryFile,
+    BackupInfoInternals,
 };
 use quorate_retry::Backoff;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::archive::base::BaseJob;
 use crate::archive::config::ArchiverConfig;
@@ -23,7 +25,9 @@ use crate::archive::directory::Directory;
 use crate::archive::error::ArchiverError;
 use crate::archive::event::{ArchiverEvent, Events};
 use crate::archive::head::{Barrier, HeadKeeper};
-use crate::archive::members::{Batch, Fetched, Lag, Members};
+use crate::archive::lag::Lag;
+use crate::archive::members::{Batch, Fetched, Members};
+use crate::archive::unwritten::{Unwritten, Written};
 
 /// Interval of the reads while the archive is current.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -56,10 +60,11 @@ pub(super) struct Follower<'a> {
     group: GroupId,
     /// The last entry that was read. `None` if the archive can continue only at a new base.
     tail: Option<ArchiveTail>,
-    /// The entries that are read, and not yet written.
-    pending: Option<Arc<EntryFile>>,
-    /// The earliest time at which `pending` is written, unless it is full.
+    unwritten: Unwritten,
+    /// The earliest time at which a file is written that is not full, or whose write has failed.
     write_at: Instant,
+    /// Whether the last write of entries has failed.
+    is_stalled: bool,
     /// The last entry that is written, or that a staged base includes.
     written: ArchiveTail,
     /// The end of the archive itself, while the entries are staged.
@@ -67,10 +72,10 @@ pub(super) struct Follower<'a> {
     lag: Arc<Lag>,
     progress: watch::Sender<ArchiveProgress>,
     head: HeadKeeper,
-    /// The read barrier that is in flight.
-    barrier: JoinSet<Option<Barrier>>,
-    /// The time at which `tail` was the cluster's last entry, for [`Lag::confirm`].
-    tail_current_at: i64,
+    /// The write of the head that is in flight.
+    head_write: JoinSet<Result<ArchiveHead, String>>,
+    /// The read barrier that is in flight, with the query of the member's engine.
+    barrier: JoinSet<(Option<Barrier>, Option<String>)>,
     /// Whether the last read has confirmed that the cluster continues the archive, or has a gap.
     is_in_contact: bool,
     base: Option<NewestBase>,
@@ -100,7 +105,7 @@ impl<'a> Follower<'a> {
         let wall = contact.source.wall;
         let tail = end.as_ref().map(|end| end.tail);
         let lag = Arc::new(Lag::new(
-            tail.map_or(0, |tail| wall.millis_since(tail.time)),
+            end.as_ref().map_or_default(|end| lag_of(end, wall)),
         ));
         let (id, path) = directory.identity();
         let report = ArchiveReport {
@@ -126,15 +131,16 @@ impl<'a> Follower<'a> {
             cluster: contact.cluster,
             group: contact.source.group,
             tail,
-            pending: None,
+            unwritten: Unwritten::new(contact.cluster, contact.source.group),
             write_at: now,
+            is_stalled: false,
             written: tail.unwrap_or(nothing),
             staged_after: None,
             lag,
             progress,
             head: HeadKeeper::new(head.unwrap_or_else(|| ArchiveHead::new(contact.cluster))),
             barrier: JoinSet::new(),
-            tail_current_at: i64::MIN,
+            head_write: JoinSet::new(),
             is_in_contact: tail.is_none(),
             base: None,
             weight: end.as_ref().map_or(0, |end| end.weight),
@@ -160,10 +166,10 @@ impl<'a> Follower<'a> {
     ) -> Result<(), ArchiverError> {
         let mut has_more = true;
         let result = loop {
-            // Only this part may be interrupted: it changes no file.
+            // Only this part may be interrupted: the writes continue in the background.
             let reading = async {
                 if !has_more {
-                    sleep(POLL_INTERVAL).await;
+                    self.pause().await;
                 }
                 self.read().await
             };
@@ -175,53 +181,68 @@ impl<'a> Follower<'a> {
                     Err(error) => break Err(error),
                 },
             }
-            let is_full = self.pending.as_ref().is_some_and(|file| file.is_full());
-            if (is_full || Instant::now() >= self.write_at)
-                && let Err(cause) = self.write().await
-            {
-                self.events.lasting(ArchiverEvent::Retrying { cause });
-            }
-            if self.pending.is_none() && self.staged_after.is_none() {
-                self.lag.confirm(self.tail_current_at);
-            }
+            self.advance_writes();
             self.advance_base().await;
-            self.advance_head().await;
+            self.advance_head();
             self.advance_pruning();
         };
         let closed = self.close().await;
         result.and(closed.map_err(ArchiverError::Directory))
     }
 
-    /// Writes the pending entries, ends the background work, and unlocks the directory.
+    /// Waits until the next read is due, or until the write in flight has ended.
+    async fn pause(&mut self) {
+        if !self.unwritten.is_writing() {
+            return sleep(POLL_INTERVAL).await;
+        }
+        if let Ok(written) = timeout(POLL_INTERVAL, self.unwritten.finish_write()).await {
+            self.record_and_report(written);
+            self.advance_writes();
+        }
+    }
+
+    /// Writes the entries that are read, ends the background work, and unlocks the directory.
     async fn close(mut self) -> Result<(), String> {
         self.cancellation.cancel();
         self.pruning.abort_all();
         self.base_job = None;
-        let written = self.write().await;
-        let written = written.and(self.write_head().await);
+        self.finish_write().await;
+        self.begin_write(true);
+        let written = self.unwritten.finish_write().await;
+        let written = written.map_or(Ok(()), |written| self.record(written));
+        // It would replace the last head.
+        self.head_write.join_next().await;
+        self.take_barrier();
+        self.head.settle(self.archived());
+        self.begin_head_write();
+        let head = self.head_write.join_next().await;
+        let head = head.map_or(Ok(()), |joined| {
+            joined.map_err(|it| it.to_string())?.map(drop)
+        });
         let discarded = self.directory.run(ArchiveWriter::discard_staged).await;
         self.directory.close().await;
-        written.and(discarded)
+        written.and(head).and(discarded)
     }
 
-    /// Adds the next entries to `pending`. Returns whether further entries are ready to be read.
+    /// Queues the next entries. Returns whether further entries are ready to be read.
     async fn read(&mut self) -> Result<bool, ArchiverError> {
-        let has_room = self.pending.as_ref().is_none_or(|file| !file.is_full());
-        let Some(tail) = self.tail.filter(|_| has_room) else {
+        let Some(tail) = self.tail.filter(|_| self.unwritten.has_room()) else {
             return Ok(false);
         };
-        let asked_at = self.lag.ago(0);
+        let asked_at = Instant::now();
         let fetching = self.members.fetch(self.cluster, tail, &mut self.events);
         let fetched = fetching.await?;
         self.is_in_contact = !matches!(fetched, Fetched::Nothing(_));
         match fetched {
             Fetched::Batch(batch) => {
-                // The entry of an election may have no time of its own.
-                let mut timed = batch.entries.iter().filter(|entry| entry.time > tail.time);
-                if let Some(newest) = timed.next_back() {
-                    self.head.check_time(newest, self.members.walls());
-                }
-                return Ok(self.append(tail, batch, asked_at));
+                let applied = batch.source.applied;
+                let last = applied.max(self.members.highest());
+                self.lag.record_end(last, asked_at);
+                let walls = self.members.walls();
+                self.head.observe(&batch.entries, tail.time, walls);
+                let new = self.unwritten.extend(tail, batch.entries);
+                self.tail = Some(new);
+                return Ok(tail.index < new.index && new.index < applied);
             }
             Fetched::Gap => {
                 self.tail = None;
@@ -233,62 +254,75 @@ impl<'a> Follower<'a> {
         Ok(false)
     }
 
-    /// Adds the entries of `batch` that fit to `pending`. Returns whether the member has more.
-    fn append(&mut self, mut tail: ArchiveTail, batch: Batch, asked_at: i64) -> bool {
-        let before = tail.index;
-        if !batch.entries.is_empty() {
-            let mut file = match self.pending.take() {
-                Some(file) => Arc::unwrap_or_clone(file),
-                None => EntryFile::after(self.cluster, self.group, tail),
-            };
-            for entry in batch.entries {
-                file.push(entry);
-            }
-            tail = file.tail();
-            self.pending = (tail.index > self.written.index).then(|| Arc::new(file));
-            self.tail = Some(tail);
-        }
-        let has_more = tail.index < batch.source.applied;
-        self.tail_current_at = if batch.is_current && !has_more {
-            asked_at
-        } else {
-            self.lag.ago(batch.source.wall.millis_since(tail.time))
-        };
-        has_more && tail.index > before
+    /// Returns the last entry of the archive itself, without the staged entries.
+    fn archived(&self) -> Index {
+        self.staged_after.unwrap_or(self.written).index
     }
 
-    /// Writes the pending entries as a file. They stay pending after an error.
-    async fn write(&mut self) -> Result<(), String> {
-        let Some(file) = self.pending.clone() else {
-            return Ok(());
-        };
-        self.write_at = Instant::now() + FILE_INTERVAL;
-        let tail = file.tail();
-        let cluster = self.cluster;
-        let is_staged = self.staged_after.is_some();
-        let write = move |writer: &ArchiveWriter| writer.write_entries(cluster, &file, is_staged);
-        self.weight += self.directory.run(write).await?;
-        self.pending = None;
-        self.written = tail;
-        if !is_staged {
-            self.report_archived();
+    /// Records a write that has ended, and begins a write that is due.
+    fn advance_writes(&mut self) {
+        if let Some(written) = self.unwritten.finish_write().now_or_never() {
+            self.record_and_report(written);
         }
-        Ok(())
+        let is_due = Instant::now() >= self.write_at;
+        if is_due || !self.is_stalled {
+            self.begin_write(is_due);
+        }
+        self.lag.record_archived(self.archived());
+    }
+
+    /// Begins to write the full files, or with `takes_all` every file.
+    fn begin_write(&mut self, takes_all: bool) {
+        let is_staged = self.staged_after.is_some();
+        let base_bytes = self.base.as_ref().map_or(0, |base| base.state_bytes);
+        let queue = &mut self.unwritten;
+        if queue.begin_write(&self.directory, takes_all, is_staged, base_bytes) {
+            self.write_at = Instant::now() + FILE_INTERVAL;
+        }
+    }
+
+    /// Waits for the write in flight, which must end before the staged files are moved or removed.
+    async fn finish_write(&mut self) {
+        let written = self.unwritten.finish_write().await;
+        self.record_and_report(written);
+    }
+
+    fn record_and_report(&mut self, written: Option<Written>) {
+        if let Some(Err(cause)) = written.map(|written| self.record(written)) {
+            self.events.lasting(ArchiverEvent::Retrying { cause });
+        }
+    }
+
+    /// Advances the end of the archive by the files of a write, and returns the fault of that write.
+    fn record(&mut self, written: Written) -> Result<(), String> {
+        self.weight += written.weight;
+        self.is_stalled = written.fault.is_some();
+        if let Some(tail) = written.tail {
+            self.written = tail;
+            if self.staged_after.is_none() {
+                self.report_archived();
+            }
+        }
+        written.fault.map_or(Ok(()), Err)
     }
 
     fn report_archived(&mut self) {
-        let ArchiveTail { index, time, .. } = self.written;
+        let index = self.written.index;
+        let time = self.head.wall_of(self.written.time);
         self.events.send(ArchiverEvent::Archived { index, time });
     }
 
     /// Passes the progress to the reporters. Begins a barrier and writes the head, if that is due.
-    async fn advance_head(&mut self) {
+    fn advance_head(&mut self) {
         self.progress.send_replace(ArchiveProgress {
             next: self.tail.map(|_| self.written.index.next()),
             gap_after: self.head.gap_since(self.cutoff()),
         });
-        if let Some(Ok(Some(barrier))) = self.barrier.try_join_next() {
-            self.head.record_barrier(barrier);
+        self.take_barrier();
+        match self.head_write.try_join_next() {
+            Some(Ok(Ok(head))) => self.head.record_stored(head),
+            Some(Ok(Err(cause))) => self.events.lasting(ArchiverEvent::Retrying { cause }),
+            _ => {}
         }
         if !self.head.take_due() {
             return;
@@ -301,29 +335,41 @@ impl<'a> Follower<'a> {
             let began_at = Instant::now();
             let [wall, _] = self.members.walls();
             self.barrier.spawn(async move {
-                let index = member.client.read_index().await?;
-                Some(Barrier {
+                let client = &member.client;
+                let (index, engine) = join(client.read_index(), client.engine()).await;
+                let barrier = index.map(|index| Barrier {
                     began_at,
                     wall,
                     index,
-                })
+                });
+                (barrier, engine)
             });
         }
-        if let Err(cause) = self.write_head().await {
-            self.events.lasting(ArchiverEvent::Retrying { cause });
+        if self.head_write.is_empty() {
+            self.begin_head_write();
         }
     }
 
-    /// Writes the head if it has changed. A directory without a base is no archive yet.
-    async fn write_head(&mut self) -> Result<(), String> {
-        let last = self.staged_after.unwrap_or(self.written).index;
+    /// Records a barrier that has ended.
+    fn take_barrier(&mut self) {
+        if let Some(Ok((Some(barrier), engine))) = self.barrier.try_join_next() {
+            self.head.record_barrier(barrier);
+            if let Some(engine) = engine {
+                self.head.record_engine(engine);
+            }
+        }
+    }
+
+    /// Begins to write the head if it has changed. A directory without a base is no archive yet.
+    fn begin_head_write(&mut self) {
+        let last = self.archived();
         let Some(head) = self.base.as_ref().and_then(|_| self.head.changed(last)) else {
-            return Ok(());
+            return;
         };
         let write = move |writer: &ArchiveWriter| writer.write_head(&head).map(|()| head);
-        let head = self.directory.run(write).await?;
-        self.head.record_stored(head);
-        Ok(())
+        let directory = self.directory.clone();
+        self.head_write
+            .spawn(async move { directory.run(write).await });
     }
 
     /// Returns the wall time from which on every state must stay restorable. A single clock that is
@@ -347,7 +393,14 @@ impl<'a> Follower<'a> {
                 state_bytes: info.state_bytes,
             });
             if info.index > self.written.index {
-                if self.tail.is_some() || self.pending.is_some() {
+                // On a full disk, only this base lets the pruning make room for further entries.
+                // The states before it have expired by now.
+                let has_expired = is_finished && info.taken_at < self.cutoff();
+                if self.is_stalled && has_expired && !self.unwritten.is_writing() {
+                    self.unwritten.clear();
+                    self.tail = None;
+                }
+                if self.tail.is_some() || !self.unwritten.is_empty() {
                     return;
                 }
                 self.staged_after = Some(self.written);
@@ -374,12 +427,14 @@ impl<'a> Follower<'a> {
             let member = self.members.member(self.base_failures as usize);
             let directory = self.directory.clone();
             let after = self.written.index;
-            self.base_job = Some(BaseJob::begin(directory, member, self.cluster, after));
+            let job = BaseJob::begin(directory, member, self.cluster, after, self.cutoff());
+            self.base_job = Some(job);
             self.weight_before_job = self.weight;
         }
     }
 
     async fn commit_base(&mut self, staged: Result<BackupInfo, String>) -> Result<(), String> {
+        self.finish_write().await;
         let info = staged?;
         let cluster = self.cluster;
         let index = info.index;
@@ -404,8 +459,7 @@ impl<'a> Follower<'a> {
         if let Some(archived) = self.staged_after.take() {
             self.written = archived;
             self.tail = None;
-            self.pending = None;
-            self.tail_current_at = i64::MIN;
+            self.unwritten.clear();
             self.is_in_contact = true;
         }
         self.base_retry_at = Instant::now() + BASE_BACKOFF.delay(self.base_failures);
@@ -444,6 +498,15 @@ impl<'a> Follower<'a> {
         self.pruning
             .spawn(async move { directory.run(prune).await });
     }
+}
+
+/// Returns the lag at the wall time `now` of an archive that ends at `end`.
+fn lag_of(end: &ArchiveEnd, now: LogTime) -> Duration {
+    let complete_until = match end.head.complete_until {
+        LogTime::ZERO => end.head.wall_times.wall_of(end.tail.time),
+        time => time,
+    };
+    Duration::from_millis(now.millis_since(complete_until))
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use quorate_consensus_api::{Clock, ClusterId, Entry, Error, Index, LogTime, NodeId};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::admin::{AdminClient, MemberClient};
 use crate::archive::error::ArchiverError;
 use crate::archive::event::{ArchiverEvent, Events};
+use crate::archive::lag::Lag;
 use crate::client::tracker::Tracker;
 
 /// Timeout of a read. It grows while all members time out, because the network may be slow.
@@ -29,39 +30,6 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Time to wait for an unavailable member that may still have an entry, before the archive gets a
 /// gap. It covers a restart, and delays the new base by as much.
 const GAP_DELAY: Duration = Duration::from_secs(10);
-
-/// The time at which the archive last had all committed entries.
-#[derive(Debug)]
-pub(super) struct Lag {
-    zero: Instant,
-    /// That time, in milliseconds after `zero`.
-    current_at_ms: AtomicI64,
-}
-
-impl Lag {
-    pub(super) fn new(lag_ms: u64) -> Self {
-        Self {
-            zero: Instant::now(),
-            current_at_ms: AtomicI64::new(0_i64.saturating_sub_unsigned(lag_ms)),
-        }
-    }
-
-    /// Returns the time `age_ms` ago, as an argument for [`confirm`](Self::confirm).
-    pub(super) fn ago(&self, age_ms: u64) -> i64 {
-        let now = i64::try_from(self.zero.elapsed().as_millis()).unwrap_or(i64::MAX);
-        now.saturating_sub_unsigned(age_ms)
-    }
-
-    /// Records that the archive has all entries that were committed at `at_ms`.
-    pub(super) fn confirm(&self, at_ms: i64) {
-        self.current_at_ms.fetch_max(at_ms, Relaxed);
-    }
-
-    fn millis(&self) -> u64 {
-        let lag = self.ago(0).saturating_sub(self.current_at_ms.load(Relaxed));
-        u64::try_from(lag).unwrap_or(0)
-    }
-}
 
 /// A member, with what the archiver knows about it.
 #[derive(Debug)]
@@ -83,10 +51,10 @@ impl Member {
         &self,
         cluster: Option<ClusterId>,
         tail: Option<ArchiveTail>,
-        failed_rounds: u32,
+        timeout_step: u32,
     ) -> Result<Batch, Miss> {
         let reading = self.client.read_entries(tail);
-        let supply = match timeout(READ_TIMEOUT.delay(failed_rounds), reading).await {
+        let supply = match timeout(READ_TIMEOUT.delay(timeout_step), reading).await {
             Ok(Ok(supply)) => supply,
             Ok(Err(error)) => return Err(Miss::of(&error)),
             Err(_) => return Err(Miss::Unavailable("it does not respond".to_owned())),
@@ -106,7 +74,6 @@ impl Member {
                 cluster: own,
                 source,
                 entries,
-                is_current: false,
             }),
             Continuation::Compacted => Err(Miss::Compacted),
             Continuation::Diverged => Err(Miss::OtherHistory(
@@ -127,7 +94,7 @@ impl Member {
         loop {
             sleep(REPORT_INTERVAL).await;
             report.reported_at = SystemClock::new().wall();
-            report.lag_ms = lag.millis();
+            report.lag_ms = u64::try_from(lag.current().as_millis()).unwrap_or(u64::MAX);
             let progress = *progress.borrow();
             let reporting = self
                 .client
@@ -156,8 +123,6 @@ pub(super) struct Batch {
     pub(super) cluster: ClusterId,
     pub(super) source: ArchiveSource,
     pub(super) entries: Vec<Entry>,
-    /// Whether no member is known to have had further entries.
-    pub(super) is_current: bool,
 }
 
 /// The reason why a member has not continued the archive.
@@ -230,8 +195,8 @@ pub(super) struct Members {
     /// The highest applied index that was known at the end of the previous read. A member that is
     /// still below it at the next read lags.
     highest: Index,
-    /// Number of consecutive reads in which all members have failed.
-    failed_rounds: u32,
+    /// The step of [`READ_TIMEOUT`] for the next read.
+    timeout_step: u32,
     /// The time at which a member first reported that it has compacted the next entry.
     compacted_since: Option<Instant>,
     /// The wall-clock time of the last member that has responded, and the time of that response.
@@ -256,7 +221,7 @@ impl Members {
             current: 0,
             followed: None,
             highest: Index::ZERO,
-            failed_rounds: 0,
+            timeout_step: 0,
             compacted_since: None,
             wall: (LogTime::ZERO, Instant::now()),
             reporters: JoinSet::new(),
@@ -354,6 +319,11 @@ impl Members {
         self.all[(self.current + skipped) % self.all.len()].clone()
     }
 
+    /// Returns the highest applied index that the members have reported.
+    pub(super) const fn highest(&self) -> Index {
+        self.highest
+    }
+
     /// Returns the time of the cluster's clocks and of this machine's clock, the earlier first.
     pub(super) fn walls(&self) -> [LogTime; 2] {
         let (wall, at) = self.wall;
@@ -389,7 +359,7 @@ impl Members {
             return Ok(Fetched::Nothing(fault_of(&misses, causes)));
         }
         self.current = *position;
-        self.failed_rounds = 0;
+        self.timeout_step = 0;
         self.compacted_since = None;
         Ok(Fetched::Gap)
     }
@@ -405,16 +375,21 @@ impl Members {
         while misses.len() < self.all.len() {
             let position = self.current;
             let member = self.member(0);
-            let read = member.read(cluster, tail, self.failed_rounds).await;
+            let asked_at = Instant::now();
+            let read = member.read(cluster, tail, self.timeout_step).await;
             let miss = match read {
-                Ok(mut batch) => {
+                Ok(batch) => {
                     let archived = tail.map_or(Index::ZERO, |tail| tail.index);
                     let last = batch.entries.last().map_or(archived, |entry| entry.index);
                     let is_exhausted = last >= batch.source.applied;
                     let lags = batch.source.applied.max(last) < self.highest
                         || batch.source.applied < archived;
-                    batch.is_current = is_exhausted && !lags;
                     if !lags || !batch.entries.is_empty() {
+                        // The next response over a slow network takes as long.
+                        let needed = asked_at.elapsed() * 2;
+                        let is_enough = |step: &u32| READ_TIMEOUT.delay(*step) >= needed;
+                        let longest = self.timeout_step.saturating_add(1);
+                        self.timeout_step = (0..longest).find(is_enough).unwrap_or(longest);
                         self.accept(&batch, is_exhausted && lags, events);
                         return Ok(batch);
                     }
@@ -425,13 +400,12 @@ impl Members {
             misses.push((position, miss));
             self.advance();
         }
-        self.failed_rounds = self.failed_rounds.saturating_add(1);
+        self.timeout_step = self.timeout_step.saturating_add(1);
         Err(misses)
     }
 
     /// Records the response of the current member.
     fn accept(&mut self, batch: &Batch, should_advance: bool, events: &mut Events<'_>) {
-        self.failed_rounds = 0;
         self.compacted_since = None;
         self.wall = (batch.source.wall, Instant::now());
         let address = self.all[self.current].client.address();

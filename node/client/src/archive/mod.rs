@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `members` | reads entries from any member, and reports the lag to all members |
 //! | `follower` | the loop that writes entries, and schedules bases and pruning |
+//! | `unwritten` | writes the files of entries in the background |
+//! | `lag` | measures the lag |
 //! | `head` | decides up to which time the archive is complete |
 //! | `reader` | reads entries for a program that lists commands |
 //! | `base` | takes a base |
@@ -16,8 +18,10 @@ mod error;
 mod event;
 mod follower;
 mod head;
+mod lag;
 mod members;
 pub(crate) mod reader;
+mod unwritten;
 
 use std::path::PathBuf;
 use std::pin::pin;

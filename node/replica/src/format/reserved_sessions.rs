@@ -4,7 +4,7 @@
 //! session, removes the expired sessions, and ignores the payload.
 //!
 //! ```text
-//!  time tick     close of session 0.0
+//!  time tick     close of session 0.0; its payload, if any, is a `ClockRecord`
 //!  timer         command of session 0.1, with `seen` as `sequence` and `due` as `acknowledged`
 //!  announcement  close of session 0.2
 //!  no-op write   close of session 0.3; in a comparison of replicas, its padding is the marker
@@ -39,7 +39,7 @@ pub const NOOP_SESSION: SessionId = SessionId {
 /// The header of a command in a `Sessions` entry that belongs to no client session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum InternalRequest {
-    /// Only advances log time. It has no payload.
+    /// Only advances log time. The applier ignores its payload.
     TimeTick,
     /// Fires a timer of the state machine. The payload is the timer's command.
     Timer {
@@ -114,16 +114,21 @@ impl InternalRequest {
 }
 
 /// Returns the body of a *time tick*, a `Sessions` entry that only advances log time.
-pub(crate) fn time_tick() -> Bytes {
-    // Without a payload, the request is never too large.
+pub(crate) fn time_tick(payload: &[u8]) -> Bytes {
+    // The payload has a few bytes, so the request is never too large.
     InternalRequest::TimeTick
-        .entry_body(&[])
+        .entry_body(payload)
         .unwrap_or_default()
 }
 
-/// Returns whether `entry` is a [time tick](time_tick).
-pub(crate) fn is_time_tick(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Sessions && entry.count == 1 && entry.body == time_tick()
+/// Returns the payload of `entry`, if that is a [time tick](time_tick).
+pub(crate) fn time_tick_payload(entry: &Entry) -> Option<Bytes> {
+    if entry.kind != EntryKind::Sessions || entry.count != 1 {
+        return None;
+    }
+    let mut command = entry.commands().next()?.ok()?;
+    let request = InternalRequest::decode(SessionOp::decode(&mut command).ok()?);
+    (request == Some(InternalRequest::TimeTick)).then_some(command)
 }
 
 /// Returns whether `entry` holds the marker of a comparison of replicas.
@@ -148,7 +153,7 @@ mod tests {
 
     #[test]
     fn time_tick_matches_golden_bytes() {
-        assert_eq!(time_tick(), hex("0d000000 03 0000000000000000 00000000"));
+        assert_eq!(time_tick(&[]), hex("0d000000 03 0000000000000000 00000000"));
     }
 
     #[test]

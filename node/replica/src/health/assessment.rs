@@ -115,7 +115,7 @@ pub(super) fn cluster_mismatch(health: &Health, foreign: &[&Health]) -> Option<P
             .collect();
         let commit = check.own_report().map_or(Index::ZERO, |own| own.commit);
         format!(
-            "cluster ID {id} has {commit} entries, and members at {}",
+            "cluster ID {id} has committed entry {commit}, and has members at {}",
             addresses.join(", ")
         )
     };

@@ -81,6 +81,11 @@ impl Health {
         let mut gauges = vec![
             self.problem_gauge(),
             gauge("quorate_failures_tolerated", help, tolerated),
+            gauge(
+                "quorate_log_time_ahead_seconds",
+                "Time by which log time is ahead of the members' wall clocks; negative if it is behind.",
+                own.map_or(0, |own| own.log_time_ahead_ms / 1000),
+            ),
         ];
         gauges.extend(
             plain

@@ -80,6 +80,29 @@ pub(crate) fn disk_full() -> Condition {
     )
 }
 
+/// Adds to `report` by how much log time is ahead of the wall clocks. A difference shrinks by only a
+/// tenth of the elapsed time, so a difference above the limit always lasts.
+pub(crate) fn add_log_time(report: &mut MemberReport, ahead_ms: Option<i64>, config: &NodeConfig) {
+    report.log_time_ahead_ms = ahead_ms.unwrap_or(0);
+    let difference = Duration::from_millis(report.log_time_ahead_ms.unsigned_abs());
+    if difference <= config.clock_ahead_max {
+        return;
+    }
+    let direction = if report.log_time_ahead_ms > 0 {
+        "ahead of"
+    } else {
+        "behind"
+    };
+    let cause = format!(
+        "log time is {} {direction} the members' wall clocks, so the state machine and its timers see another time",
+        approximate(difference)
+    );
+    let remedy = "check that the clocks are right, and keep them synchronized with NTP. Log time corrects itself by 6 minutes per hour";
+    let condition = Condition::warning(ProblemKind::ClockSkew, cause, remedy).subject("log time");
+    let problem = Problem::new(None, condition, report.wall);
+    report.problems.push(problem);
+}
+
 /// Adds the findings to `report`, with the problems that follow from them.
 pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config: &NodeConfig) {
     let Findings {

@@ -63,6 +63,9 @@ pub struct MemberReport {
     /// The member's option [`manual_finalize`](crate::NodeConfig#structfield.manual_finalize).
     #[serde(skip)]
     pub manual_finalize: bool,
+    /// The milliseconds by which log time is ahead of the wall clocks, for the member's own metrics.
+    #[serde(skip)]
+    pub(crate) log_time_ahead_ms: i64,
 }
 
 /// The connections between the reporting member and a peer.
@@ -137,6 +140,7 @@ impl MemberReport {
             problems: problems_in(status, wall),
             agreed_version: None,
             manual_finalize: false,
+            log_time_ahead_ms: 0,
         }
     }
 

@@ -33,6 +33,7 @@ pub use crate::health::outbox::OutboxReport;
 pub use crate::health::text::{approximate, byte_size, sentence};
 pub use crate::log::write_pipeline::WritePipeline;
 pub use crate::log_field::log_field;
+pub use crate::log_time::ClockRecord;
 pub use crate::message::admin_request::AdminRefusal;
 pub use crate::message::admin_request::without_stores;
 pub use crate::origin::SharedOrigin;

@@ -3,6 +3,7 @@
 //!
 //! A *time tick* is an entry that only advances log time.
 
+mod clock_record;
 mod timekeeper;
 
 use std::time::Duration;
@@ -12,13 +13,18 @@ use quorate_consensus_api::{
 };
 use quorate_retry::Backoff;
 
+pub use self::clock_record::ClockRecord;
 use crate::context::Context;
-use crate::format::reserved_sessions::is_time_tick;
+use crate::format::reserved_sessions::time_tick_payload;
+use crate::log_time::clock_record::ClockRecorder;
 use crate::log_time::timekeeper::{Skews, Timekeeper};
 use crate::message::peer_message::{ClockMessage, PeerMessage};
 
 /// Interval between polls of the voters' clocks, in heartbeats.
 const POLL_HEARTBEATS: u32 = 20;
+/// Time in heartbeats after which a voter of a leaderless engine proposes the clock records in place
+/// of a silent voter.
+const SILENCE_HEARTBEATS: u32 = 2 * POLL_HEARTBEATS;
 /// Idle time in milliseconds before the leader writes the first time tick. Expired sessions are
 /// removed only when an entry is applied. The interval doubles with each tick, so no session is
 /// kept for more than twice its idle timeout.
@@ -44,6 +50,9 @@ pub(crate) struct LogClock {
     /// Set while this member's wall clock is skewed.
     skew: Option<Skew>,
     idle: IdlePeriod,
+    recorder: ClockRecorder,
+    /// The time until which a voter with a lower ID counts as running.
+    preceded_until: Time,
 }
 
 /// The period without client writes, which determines when a time tick is due.
@@ -77,6 +86,35 @@ impl LogClock {
             return None;
         }
         self.timekeeper.time(now)
+    }
+
+    /// Returns the milliseconds by which log time is ahead of a majority's wall clocks, if known.
+    pub(crate) fn ahead_ms(&self) -> Option<i64> {
+        self.timekeeper.ahead_ms()
+    }
+
+    /// Returns the clock record that this member should propose. Only one member proposes records,
+    /// because the members notice a step at different times.
+    #[inline]
+    pub(crate) fn take_due_record(
+        &mut self,
+        has_queued: bool,
+        cx: &Context,
+    ) -> Option<ClockRecord> {
+        let status = &cx.engine_status;
+        let is_first_peer = status.role == Role::Peer && cx.now >= self.preceded_until;
+        if !cx.leads() && !is_first_peer {
+            return None;
+        }
+        let log = self.log_time(cx.now)?;
+        let wall = LogTime(log.0.saturating_sub_signed(self.ahead_ms()?));
+        let last_index = if has_queued {
+            status.last.next()
+        } else {
+            status.last
+        };
+        self.recorder
+            .take_due(cx.now, ClockRecord { log, wall }, last_index)
     }
 
     /// Returns whether this member's wall clock is skewed.
@@ -138,7 +176,10 @@ impl LogClock {
     /// Records an entry that is dispatched to the state machine.
     pub(crate) fn observe_entry(&mut self, now: Time, entry: &Entry) {
         self.observe(now, entry.time);
-        if is_time_tick(entry) {
+        if time_tick_payload(entry).is_some() {
+            if let Some(record) = ClockRecord::in_entry(entry) {
+                return self.recorder.observe(entry.index, record);
+            }
             self.idle.wait_ms = entry.time.millis_since(self.idle.since).saturating_mul(2);
         } else if entry.kind.has_commands() {
             let has_sessions = self.idle.has_sessions || entry.kind == EntryKind::Sessions;
@@ -211,6 +252,9 @@ impl LogClock {
             } if incarnation != cx.identity.incarnation || asked > cx.now => false,
             ClockMessage::Reading { asked, reading, .. } => {
                 self.timekeeper.record_reading(from, asked, cx.now, reading);
+                if from < cx.identity.node {
+                    self.preceded_until = cx.now + cx.config.heartbeat * SILENCE_HEARTBEATS;
+                }
                 let skews = self.timekeeper.skews(cx.now, cx.wall, members, from);
                 let is_peer_correct = self.check_own_skew(skews, members, cx);
                 is_peer_correct && self.is_transfer_due(can_transfer, cx)

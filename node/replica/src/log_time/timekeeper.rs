@@ -23,8 +23,8 @@ use quorate_mutation::mutated;
 use crate::message::peer_message::ClockReading;
 
 /// Slew rate: during a correction, log time runs faster or slower than the monotonic clock by 1
-/// part in this number.
-const SLEW_DIVISOR: i64 = 10;
+/// part in this number. Stored clock records depend on it.
+pub(super) const SLEW_DIVISOR: i64 = 10;
 /// Interval between corrections. Comparing all clocks for every entry would be too slow.
 const CORRECTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum difference in microseconds at which log time counts as synchronized with the wall
@@ -148,6 +148,9 @@ pub(crate) struct Timekeeper {
     has_new_report: bool,
     /// The highest time in the log. Log time never falls behind it.
     newest: LogTime,
+    /// The microseconds by which log time was ahead of the wall clocks at the last correction.
+    /// `None` unless the reports show the time of a majority.
+    ahead_micros: Option<i64>,
 }
 
 impl Timekeeper {
@@ -158,6 +161,11 @@ impl Timekeeper {
             log = log.and(Some(self.wall));
         }
         log.map(|log| log.time_at(now).max(self.newest))
+    }
+
+    /// Returns the milliseconds by which log time is ahead of a majority's wall clocks, if known.
+    pub(crate) fn ahead_ms(&self) -> Option<i64> {
+        self.ahead_micros.map(|micros| micros / 1000)
     }
 
     /// Returns the readings that this member reports to its peers.
@@ -252,6 +260,10 @@ impl Timekeeper {
         {
             self.set_from_reports(now, members, timeout);
         }
+        let wall_median = self.median_wall(now, members);
+        let is_known = wall_median.is_majority && self.can_ignore_missing_reports(members);
+        let log = self.log.filter(|_| is_known);
+        self.ahead_micros = log.map(|log| log.ahead_of(wall_median.offset));
     }
 
     /// Sets log time before it has settled: to the log time of the running members, or else to the

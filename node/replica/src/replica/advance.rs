@@ -108,6 +108,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             {
                 self.requests.propose_time_tick(self.cx.now);
             }
+            let has_queued = !self.requests.proposals.is_idle();
+            if let Some(record) = self.log_clock.take_due_record(has_queued, &self.cx) {
+                self.requests.propose_clock_record(self.cx.now, record);
+            }
             if !self.members.is_steady() || !self.requests.proposals.is_idle() {
                 self.propose_queued();
             }

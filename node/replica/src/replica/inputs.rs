@@ -18,7 +18,7 @@ use crate::format::request_header::RequestHeader;
 use crate::health::Health;
 use crate::health::MemberReport;
 use crate::health::archives::{ArchiveProgress, ArchiveReport};
-use crate::health::local::add_findings;
+use crate::health::local::{add_findings, add_log_time};
 use crate::health::outbox::OutboxReport;
 use crate::health::space::disk_low;
 use crate::leadership::succession::RESTORING;
@@ -326,6 +326,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         conditions.extend(self.transfers.failures.condition(now, is_retrying, cx));
         conditions.extend(self.commit_watch.stall(now, &self.engine, cx));
         conditions.extend(self.service_conditions(now));
+        add_log_time(&mut report, self.log_clock.ahead_ms(), &cx.config);
         add_findings(&mut report, findings, &cx.config);
         let low = report.disk.and_then(|disk| disk_low(disk, &cx.config));
         self.apply.set_disk_low(low.is_some(), &mut self.cx);

@@ -23,6 +23,7 @@ use crate::config::NodeConfig;
 use crate::context::Context;
 use crate::format::reserved_sessions::time_tick;
 use crate::frame_limit::too_large_for_leader;
+use crate::log_time::ClockRecord;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 use crate::requests::proposals::InternalProposal;
 
@@ -240,7 +241,13 @@ impl<P, R> Requests<P, R> {
     /// Queues an entry that only advances log time.
     pub(crate) fn propose_time_tick(&mut self, now: Time) {
         self.proposals
-            .push_internal(now, InternalProposal::TimeTick, time_tick());
+            .push_internal(now, InternalProposal::TimeTick, time_tick(&[]));
+    }
+
+    /// Queues an entry that relates log time to the wall clocks.
+    pub(crate) fn propose_clock_record(&mut self, now: Time, record: ClockRecord) {
+        self.proposals
+            .push_internal(now, InternalProposal::TimeTick, record.entry_body());
     }
 
     /// Corrects the errors of the requests that have timed out behind an entry in transit. A quorum

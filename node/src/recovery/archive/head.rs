@@ -8,13 +8,15 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_consensus_api::{ClusterId, Index, LogTime, Wire, wire};
+use quorate_consensus_api::internal::Text;
+use quorate_consensus_api::{ClusterId, Index, LogTime, MessageError, Wire, wire};
 
 use crate::recovery::archive::layout::cannot;
+use crate::recovery::history::WallTimes;
 
 pub(super) const FILE: &str = "HEAD";
 const MAGIC: [u8; 8] = *b"QRMHEAD\n";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// Maximum number of periods in [`ArchiveHead::clock_faults`].
 const CLOCK_FAULTS_MAX: usize = 256;
 /// Upper bound of the size of the file in bytes.
@@ -30,9 +32,16 @@ pub struct ArchiveHead {
     pub complete_until: LogTime,
     /// The last entry before the newest gap, and the wall time at which the gap was found.
     pub gap: Option<(Index, LogTime)>,
-    /// The periods in which log time differed from the wall clocks, in ascending order. Each covers
-    /// both times of its entries.
+    /// The periods in which log time differed from the wall clocks without a record in the log, as
+    /// under a leader of 0.1.3. They are in ascending order, and cover both times of their entries.
     pub(super) clock_faults: Vec<(LogTime, LogTime)>,
+    /// The last entry that a copy of the archive must have. The files with later entries are so
+    /// new that a copy may have listed their directory before they appeared.
+    pub settled: Index,
+    /// The present engine of the cluster. Empty if it is unknown.
+    pub engine: String,
+    /// The wall times of at least the entries up to `last`.
+    pub wall_times: WallTimes,
 }
 
 wire!(ArchiveHead {
@@ -40,19 +49,36 @@ wire!(ArchiveHead {
     last,
     complete_until,
     gap,
-    clock_faults
+    clock_faults,
+    settled,
+    engine as Text,
+    wall_times
 });
 
 impl ArchiveHead {
     /// Returns the head of an archive of `cluster` about which nothing is known.
-    pub const fn new(cluster: ClusterId) -> Self {
+    pub fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
             last: Index::ZERO,
             complete_until: LogTime::ZERO,
             gap: None,
             clock_faults: Vec::new(),
+            settled: Index::ZERO,
+            engine: String::new(),
+            wall_times: WallTimes::default(),
         }
+    }
+
+    /// Decodes the fields of format version 1.
+    fn take_version_1(from: &mut Bytes) -> Result<Self, MessageError> {
+        let mut head = Self::new(Wire::take(from)?);
+        head.last = Wire::take(from)?;
+        head.complete_until = Wire::take(from)?;
+        head.gap = Wire::take(from)?;
+        head.clock_faults = Wire::take(from)?;
+        head.settled = head.last;
+        Ok(head)
     }
 
     /// Records that an entry of the log time `log_time` was committed at the wall time `wall`.
@@ -105,6 +131,7 @@ impl ArchiveHead {
         }
         let mut from = Bytes::copy_from_slice(content);
         match <([u8; 8], u32)>::take(&mut from) {
+            Ok((MAGIC, 1)) => Self::take_version_1(&mut from).map_err(|_| damaged()),
             Ok((MAGIC, VERSION)) => Self::take(&mut from).map_err(|_| damaged()),
             Ok((MAGIC, version)) => Err(format!(
                 "has format version {version}, which needs a newer program"

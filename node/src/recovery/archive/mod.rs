@@ -35,7 +35,7 @@ use crate::recovery::archive::head::ArchiveHead;
 use crate::recovery::archive::layout::{Layout, Span};
 use crate::recovery::archive::survey::Surveyor;
 use crate::recovery::backup::BackupInfo;
-use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
+use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until, WallTimes};
 
 /// Size in bytes at which [`History::entries`] reads no further file.
 const PIECE_BYTES: usize = 1 << 20;
@@ -54,6 +54,8 @@ pub struct Archive {
     info: HistoryInfo,
     /// The reason why entries may follow the last entry that the archive has.
     end_fault: Option<String>,
+    /// The last entry whose absence is a fault.
+    settled: Index,
     /// The last base that has passed its verification.
     verified: Option<Index>,
     /// The bases that were skipped because they are damaged, each with its fault.
@@ -119,6 +121,13 @@ impl Archive {
             ..base.history_info()
         };
         let mut end_fault = None;
+        let mut settled = Index(u64::MAX);
+        let mut wall_times = WallTimes::default();
+        // Members of 0.1.3 write no clock records, and do not name their group in a base.
+        let mut indexed = match base.group {
+            Some(_) => bases.first().copied().unwrap_or(last),
+            None => last,
+        };
         match head {
             Ok(None) => {}
             Ok(Some(head)) => {
@@ -126,21 +135,35 @@ impl Archive {
                 if head.last <= last {
                     info.complete_until = info.complete_until.max(head.complete_until);
                 }
+                if !head.engine.is_empty() && head.last >= base.index {
+                    info.engine.clone_from(&head.engine);
+                }
+                if head.gap.is_none_or(|(after, _)| after < last) {
+                    settled = head.settled;
+                }
                 info.clock_faults = head.clock_faults;
+                wall_times = head.wall_times;
+                indexed = head.last;
             }
             Err(fault) => {
                 end_fault = Some(format!("{fault}, so the newest files may be missing"));
             }
         }
-        Self {
+        let mut archive = Self {
             layout,
             bases,
             info,
             end_fault,
+            settled,
             verified: None,
             damaged: Vec::new(),
             chain: None,
-        }
+        };
+        // The head lags by a few seconds, and the newest entries may show a step of the clocks.
+        wall_times.read(&mut archive, Index(indexed.0.saturating_add(1)));
+        archive.info.wall_times = Some(wall_times);
+        archive.chain = None;
+        archive
     }
 
     /// Returns the ID of the archived cluster, or of the archived group of a host.
@@ -159,9 +182,9 @@ impl Archive {
     /// # Errors
     /// [`HistoryError::Source`] if a directory cannot be listed.
     pub fn list(&self) -> Result<ArchiveSurvey, HistoryError> {
-        Surveyor::new(&self.layout, &self.bases)
+        Surveyor::new(&self.layout, &self.bases, self.settled)
             .list(|_| true)
-            .map(|survey| self.with_end_fault(survey))
+            .map(|survey| self.with_head(survey))
             .map_err(HistoryError::Source)
     }
 
@@ -171,14 +194,25 @@ impl Archive {
     /// # Errors
     /// As for [`list`](Self::list). Damage is no error, but a [fault](ArchiveSurvey::faults).
     pub fn check(&self, mut progress: impl FnMut(u64)) -> Result<ArchiveSurvey, HistoryError> {
-        Surveyor::new(&self.layout, &self.bases)
+        Surveyor::new(&self.layout, &self.bases, self.settled)
             .check(&mut progress)
-            .map(|survey| self.with_end_fault(survey))
+            .map(|survey| self.with_head(survey))
             .map_err(HistoryError::Source)
     }
 
-    fn with_end_fault(&self, mut survey: ArchiveSurvey) -> ArchiveSurvey {
-        survey.faults.extend(self.end_fault.clone());
+    /// Adds the fault of the archive's end to `survey`, and replaces its log times by wall times.
+    fn with_head(&self, mut survey: ArchiveSurvey) -> ArchiveSurvey {
+        if self.info.last < self.settled {
+            survey.faults.extend(self.end_fault.clone());
+        } else {
+            survey.missing_newest.extend(self.end_fault.clone());
+        }
+        if let Some(wall_times) = &self.info.wall_times {
+            for range in &mut survey.ranges {
+                range.first_time = wall_times.wall_of(range.first_time);
+                range.last_time = wall_times.wall_of(range.last_time);
+            }
+        }
         survey
     }
 
@@ -200,7 +234,7 @@ impl Archive {
         let mut bases = self.bases.clone();
         bases.retain(|base| self.damaged.iter().all(|(damaged, _)| damaged != base));
         let is_readable = |span: &Span| lost.is_none_or(|lost| !span.contains(lost));
-        let survey = Surveyor::new(&self.layout, &bases).list(is_readable);
+        let survey = Surveyor::new(&self.layout, &bases, self.settled).list(is_readable);
         let ranges = survey.map_or_default(|survey| survey.ranges);
         let causes: Vec<&str> = self.skipped_bases().chain([cause.as_str()]).collect();
         HistoryError::Unreachable {

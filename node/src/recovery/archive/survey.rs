@@ -23,6 +23,9 @@ pub struct ArchiveSurvey {
     pub ranges: Vec<ArchiveRange>,
     /// The descriptions of the first 100 damaged or missing files. A gap is no fault.
     pub faults: Vec<String>,
+    /// The descriptions of the first 100 files that are missing among the newest files of an
+    /// archiver that was running. A copy that is made meanwhile may lack them, so they are no faults.
+    pub missing_newest: Vec<String>,
 }
 
 /// A part of an archive in which every position and every time can be restored.
@@ -33,9 +36,9 @@ pub struct ArchiveRange {
     pub first: ChangePosition,
     /// The last position at which a restore can end. It follows the last entry.
     pub last: ChangePosition,
-    /// The log time of the first state. A restore can end at any later time in the range.
+    /// The wall time of the first state. A restore can end at any later time in the range.
     pub first_time: LogTime,
-    /// The log time of the last entry.
+    /// The wall time of the last entry.
     pub last_time: LogTime,
     /// The number of bases.
     pub bases: usize,
@@ -48,15 +51,18 @@ pub(super) struct Surveyor<'a> {
     indexes: &'a [Index],
     /// The index and the log time of each intact base that no range includes yet.
     bases: VecDeque<(Index, LogTime)>,
+    /// The last entry whose absence is a fault.
+    settled: Index,
     survey: ArchiveSurvey,
 }
 
 impl<'a> Surveyor<'a> {
-    pub(super) fn new(layout: &'a Layout, indexes: &'a [Index]) -> Self {
+    pub(super) fn new(layout: &'a Layout, indexes: &'a [Index], settled: Index) -> Self {
         Self {
             layout,
             indexes,
             bases: VecDeque::new(),
+            settled,
             survey: ArchiveSurvey::default(),
         }
     }
@@ -115,10 +121,15 @@ impl<'a> Surveyor<'a> {
         let mut spans = self.layout.spans(named.next())?;
         while let Some(span) = spans.next()? {
             if span.first > named.next() && !self.follows_gap(&span) {
-                self.add_fault(format!(
+                let missing = format!(
                     "a file is missing between entry {named} and {}",
                     self.layout.entries(&span).display()
-                ));
+                );
+                if named < self.settled {
+                    self.add_fault(missing);
+                } else if self.survey.missing_newest.len() < FAULTS_MAX {
+                    self.survey.missing_newest.push(missing);
+                }
             }
             named = named.max(span.last);
             match is_usable(&span) {

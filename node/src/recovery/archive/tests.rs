@@ -1,5 +1,7 @@
 //! Tests of the files of archives: their encoding, their damage, and their pruning.
 
+mod head;
+
 use std::fs;
 
 use bytes::{BufMut, Bytes};
@@ -369,6 +371,8 @@ fn head_round_trips_and_rejects_any_damage() {
         let mut random = Prng(seed);
         let mut head = ArchiveHead::new(CLUSTER);
         head.last = Index(random.roll());
+        head.settled = Index(random.roll());
+        head.engine = "paxos".to_owned();
         head.gap = (seed % 2 == 0).then_some((Index(seed), LogTime(7)));
         let times: Vec<_> = (0..random.below(600))
             .map(|_| random.below(1 << 20))
@@ -453,7 +457,7 @@ fn stray_and_overlapping_files_with_other_generations_are_harmless() {
 fn bases_of_two_clusters_are_refused() {
     let fixture = Fixture::regular();
     let other = backup(OTHER_CLUSTER, 60, false);
-    let mut staged = fixture.writer.stage_base(0).unwrap();
+    let mut staged = fixture.writer.stage_base(0, LogTime::ZERO).unwrap();
     staged.write(&other).unwrap();
     let refused = fixture.writer.commit_staged(CLUSTER, Index(60));
     assert!(refused.unwrap_err().contains("is not a backup of cluster"));
@@ -467,7 +471,7 @@ fn bases_of_two_clusters_are_refused() {
 fn staged_entries_appear_with_their_base_or_not_at_all() {
     let mut fixture = Fixture::regular();
     for is_committed in [false, true] {
-        let mut staged = fixture.writer.stage_base(0).unwrap();
+        let mut staged = fixture.writer.stage_base(0, LogTime::ZERO).unwrap();
         staged.write(&backup(CLUSTER, 60, false)).unwrap();
         let entries = file(CLUSTER, tail(60, false), 70);
         let written = fixture.writer.write_entries(CLUSTER, &entries, true);

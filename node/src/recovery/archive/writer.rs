@@ -16,11 +16,12 @@ use quorate_durable::Access;
 use quorate_durable::internal::{Claim, LockedFile, Purpose, SYNC_BYTES};
 
 use crate::handle::archive::ArchiveTail;
-use crate::recovery::archive::base_file;
 use crate::recovery::archive::entry_file::EntryFile;
 use crate::recovery::archive::head::{self, ArchiveHead};
 use crate::recovery::archive::layout::{LOCK, Layout, cannot};
+use crate::recovery::archive::{Archive, base_file};
 use crate::recovery::backup::BackupInfo;
+use crate::recovery::history::WallTimes;
 
 /// The directory of the staged files.
 const STAGING: &str = "staging.tmp";
@@ -50,7 +51,8 @@ pub struct ArchiveEnd {
     pub tail: ArchiveTail,
     /// The weight of those entries: their size in bytes, with at least 4 KiB for each file.
     pub weight: u64,
-    /// The stored head, or an empty head if that is missing or damaged.
+    /// The stored head, or an empty head if that is missing or damaged. It has the wall times of all
+    /// entries.
     pub head: ArchiveHead,
 }
 
@@ -120,11 +122,13 @@ impl ArchiveWriter {
         let tail = last_file.map_or_else(|| base.archive_tail(), |file| file.tail());
         let head = ArchiveHead::read(&self.root).ok().flatten();
         let head = head.and_then(|head| head.of_cluster(layout.cluster, &self.root).ok());
+        let mut head = head.unwrap_or_else(|| ArchiveHead::new(layout.cluster));
+        head.wall_times = WallTimes::of(&mut Archive::read(&self.root)?);
         Ok(Some(ArchiveEnd {
             base,
             tail,
             weight,
-            head: head.unwrap_or_else(|| ArchiveHead::new(layout.cluster)),
+            head,
         }))
     }
 
@@ -161,10 +165,39 @@ impl ArchiveWriter {
         Ok(weight)
     }
 
-    /// Creates the staged base, whose state has `state_bytes`.
-    pub fn stage_base(&self, state_bytes: u64) -> Result<StagedBase, String> {
+    /// Fails if `file` would take the space for a second base of `state_bytes`. An archive cannot be
+    /// pruned without a second base.
+    pub fn check_room_for_base(&self, file: &EntryFile, state_bytes: u64) -> Result<(), String> {
+        let claim = |bytes| Claim::new(&self.root, bytes, Purpose::Copy).map(drop);
+        let Err(error) = claim(state_bytes.saturating_add(file.bytes())) else {
+            return Ok(());
+        };
+        let is_staging = self.root.join(STAGING).exists();
+        if is_staging || claim(state_bytes).is_err() || self.only_base()?.is_none() {
+            return Ok(());
+        }
+        Err(format!("the next base needs the remaining space: {error}"))
+    }
+
+    /// Returns the description of the base, if the archive has exactly one.
+    fn only_base(&self) -> Result<Option<BackupInfo>, String> {
+        Ok(match Layout::find(&self.root)? {
+            Some((layout, bases)) if bases.len() == 1 => {
+                base_file::describe(&layout, bases[0]).ok()
+            }
+            _ => None,
+        })
+    }
+
+    /// Creates the staged base, whose state has `state_bytes`. It may use most of the disk's reserve
+    /// if the only base is older than the wall time `cutoff`, because it then frees that base.
+    pub fn stage_base(&self, state_bytes: u64, cutoff: LogTime) -> Result<StagedBase, String> {
         self.check_in_place()?;
-        let claim = Claim::new(&self.root, state_bytes, Purpose::Copy);
+        let purpose = match self.only_base()? {
+            Some(base) if base.taken_at < cutoff => Purpose::Snapshot,
+            _ => Purpose::Copy,
+        };
+        let claim = Claim::new(&self.root, state_bytes, purpose);
         let claim = claim.map_err(|error| error.to_string())?;
         let staging = self.root.join(STAGING);
         quorate_durable::create_directory(&staging, Access::OwnerOnly)

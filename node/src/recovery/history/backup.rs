@@ -16,7 +16,7 @@ use crate::recovery::backup::BackupInfo;
 use crate::recovery::backup::format::BackupReader;
 use crate::recovery::backup::signature::ServiceSignature;
 use crate::recovery::history::base::{BaseBackup, BaseSnapshot};
-use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until};
+use crate::recovery::history::{Base, History, HistoryError, HistoryInfo, Until, WallTimes};
 use crate::worker::block_on::{Owner, block_on, block_on_owned};
 
 /// A backup file as a [`History`], which has one state and no entries.
@@ -64,6 +64,7 @@ impl BackupInfo {
         HistoryInfo {
             group: self.group,
             is_local: self.is_local,
+            wall_times: Some(WallTimes::default()),
             complete_until: if self.is_local {
                 LogTime::ZERO
             } else {
@@ -82,7 +83,7 @@ impl BackupInfo {
         let holds_state = match until {
             Until::End => true,
             Until::Position(end) => end == position,
-            Until::Time(end) => self.log_time < end && end <= self.taken_at,
+            Until::Time(end) | Until::LogTime(end) => self.log_time < end && end <= self.taken_at,
         };
         if holds_state {
             return Ok(());

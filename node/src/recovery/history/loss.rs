@@ -24,11 +24,11 @@ pub struct Loss {
     /// The number of commands that are left out, including those of timers and the retries of
     /// sessions.
     pub commands: u64,
-    /// The log times of the first and the last of these commands.
+    /// The wall times of the first and the last of these commands.
     pub times: Option<(LogTime, LogTime)>,
     /// The error that ended the count, if the history continues after a gap or after damage.
     pub unreadable: Option<HistoryError>,
-    /// The log time of the restored state.
+    /// The wall time of the restored state.
     pub state_time: LogTime,
     /// The number of further entries that are left out. The other fields count only about 16 MiB of
     /// entries, so that the work does not depend on the length of the history.
@@ -63,6 +63,7 @@ impl Loss {
         let Reach {
             end: from,
             time: state_time,
+            wall_times,
             ..
         } = Reach::of(history, until)?;
         let mut loss = Self {
@@ -95,6 +96,10 @@ impl Loss {
                 break;
             }
         }
+        let wall_of = |time| wall_times.wall_of(time);
+        loss.times = loss
+            .times
+            .map(|(first, last)| (wall_of(first), wall_of(last)));
         loss.first = loss.first.filter(|_| until == Until::Position(from));
         Ok(loss)
     }

@@ -13,6 +13,7 @@ mod loss;
 mod open_backup;
 pub(crate) mod reach;
 mod until;
+mod wall_times;
 
 use quorate_consensus_api::{ClusterName, Entry, GroupId, Index, LogTime};
 
@@ -25,6 +26,7 @@ pub use self::loss::Loss;
 pub(crate) use self::loss::last_before;
 pub use self::open_backup::OpenBackup;
 pub use self::until::{ParseUntilError, Until};
+pub use self::wall_times::WallTimes;
 
 /// A source of past states of a cluster, and of the entries that followed them. All methods block,
 /// and change no file.
@@ -72,8 +74,11 @@ pub struct HistoryInfo {
     pub is_local: bool,
     /// The history has every write that was acknowledged before this time.
     pub(crate) complete_until: LogTime,
-    /// The periods in which log time differed from the wall clocks.
+    /// The periods in which log time differed from the wall clocks, although the log has no record
+    /// of that.
     pub(crate) clock_faults: Vec<(LogTime, LogTime)>,
+    /// The wall times of the entries. `None` if only the entries themselves show them.
+    pub(crate) wall_times: Option<WallTimes>,
 }
 
 impl HistoryInfo {
@@ -88,6 +93,7 @@ impl HistoryInfo {
             is_local: false,
             complete_until: LogTime::ZERO,
             clock_faults: Vec::new(),
+            wall_times: None,
         }
     }
 }

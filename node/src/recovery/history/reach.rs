@@ -3,7 +3,9 @@
 
 use quorate_consensus_api::{ChangePosition, LogTime};
 
-use crate::recovery::history::{Base, History, HistoryError, Until, entries_until};
+use crate::recovery::history::{
+    Base, History, HistoryError, HistoryInfo, Until, WallTimes, entries_until,
+};
 
 /// The way to the state at an [`Until`].
 pub(crate) struct Reach {
@@ -11,45 +13,46 @@ pub(crate) struct Reach {
     pub(crate) base: Base,
     /// The first position that does not take effect.
     pub(crate) end: ChangePosition,
-    /// The log time of the state.
+    /// The wall time of the state.
     pub(crate) time: LogTime,
+    pub(crate) wall_times: WallTimes,
 }
 
 impl Reach {
     /// Reads the entries of `history` between its base and `until`. Blocks.
     pub(crate) fn of(history: &mut dyn History, until: Until) -> Result<Self, HistoryError> {
-        let base = history.base(until)?;
+        let wall_times = WallTimes::of(history);
+        let translated = wall_times.translate(until)?;
+        let base = history.base(translated);
+        let base = base.map_err(|error| with_translation(error, until, translated))?;
         let mut time = base.time();
-        let mut kept = entries_until(&mut *history, base.index(), until);
+        let mut kept = entries_until(&mut *history, base.index(), translated);
         for piece in &mut kept {
             let times = piece?.into_iter().map(|entry| entry.time);
             time = times.fold(time, LogTime::max);
         }
-        let end = kept.next_position();
-        let reach = Self { base, end, time };
-        if let Until::Time(requested) = until {
-            reach.check_time(history, requested)?;
+        let reach = Self {
+            base,
+            end: kept.next_position(),
+            time: wall_times.wall_of(time),
+            wall_times,
+        };
+        match until {
+            Until::Time(wall) => {
+                check_clock_faults(history.info(), wall)?;
+                reach.check_complete(history.info(), wall)?;
+            }
+            Until::LogTime(time) => {
+                reach.check_complete(history.info(), reach.wall_times.wall_of(time))?;
+            }
+            Until::End | Until::Position(_) => {}
         }
         Ok(reach)
     }
 
-    /// Checks that this is the state at the wall time `requested`.
-    fn check_time(&self, history: &dyn History, requested: LogTime) -> Result<(), HistoryError> {
-        let info = history.info();
+    /// Checks that no write before the wall time `requested` is missing.
+    fn check_complete(&self, info: &HistoryInfo, requested: LogTime) -> Result<(), HistoryError> {
         let show = Until::Time;
-        let contains = |(from, to): &&(LogTime, LogTime)| (*from..=*to).contains(&requested);
-        if let Some((from, to)) = info.clock_faults.iter().find(contains) {
-            return Err(HistoryError::Unreachable {
-                cause: format!(
-                    "log time differed from the wall clocks between {} and {}, so {} does not identify a state",
-                    show(*from),
-                    show(*to),
-                    show(requested)
-                ),
-                ranges: Vec::new(),
-                remedy: Some("list the commands, and use a position".to_owned()),
-            });
-        }
         // An end is excluded, so the millisecond after the last entry names its state.
         let complete_until = info
             .complete_until
@@ -67,4 +70,34 @@ impl Reach {
             remedy: Some("check the time and its zone".to_owned()),
         })
     }
+}
+
+/// Checks that the wall time `requested` is in no period whose wall times are unknown.
+fn check_clock_faults(info: &HistoryInfo, requested: LogTime) -> Result<(), HistoryError> {
+    let show = Until::Time;
+    let contains = |(from, to): &&(LogTime, LogTime)| (*from..=*to).contains(&requested);
+    let Some((from, to)) = info.clock_faults.iter().find(contains) else {
+        return Ok(());
+    };
+    Err(HistoryError::Unreachable {
+        cause: format!(
+            "log time differed from the wall clocks between {} and {}, so {} does not identify a state",
+            show(*from),
+            show(*to),
+            show(requested)
+        ),
+        ranges: Vec::new(),
+        remedy: Some("list the commands, and use a position".to_owned()),
+    })
+}
+
+/// Explains the times in `error`, which a history has returned for `translated`.
+fn with_translation(mut error: HistoryError, until: Until, translated: Until) -> HistoryError {
+    if let HistoryError::Unreachable { cause, .. } = &mut error
+        && let (Until::Time(wall), Until::LogTime(time)) = (until, translated)
+        && wall != time
+    {
+        *cause = format!("{until} is the log time {translated}, and {cause}");
+    }
+    error
 }

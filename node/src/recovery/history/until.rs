@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 use quorate_consensus_api::{ChangePosition, Clock, Index, LogTime};
 use thiserror::Error;
@@ -22,19 +22,23 @@ pub enum Until {
     /// commands 0 and 1 of entry 17. `17.0` includes nothing of entry 17, whatever its kind. An
     /// offset beyond the last command includes the whole entry.
     Position(ChangePosition),
-    /// Stops before the first entry whose log time is this time or later. All commands of an entry
-    /// have the same time.
+    /// Stops before the first entry that was proposed at this wall time or later, by the members'
+    /// clocks. All commands of an entry have the same time. A time that the clocks have skipped or
+    /// repeated is refused.
     Time(LogTime),
+    /// Stops before the first entry whose log time is this time or later. Log time differs from the
+    /// wall time only after a step of the clocks.
+    LogTime(LogTime),
 }
 
 impl Until {
     /// Returns whether this end includes all of the entry `index`, or all of the state after that
-    /// entry. `time` is its log time.
+    /// entry. `time` is its log time, which this method also takes as its wall time.
     pub fn includes(self, index: Index, time: LogTime) -> bool {
         match self {
             Self::End => true,
             Self::Position(position) => index < position.index,
-            Self::Time(end) => time < end,
+            Self::Time(end) | Self::LogTime(end) => time < end,
         }
     }
 }
@@ -56,7 +60,7 @@ impl fmt::Display for Until {
         match self {
             Self::End => f.write_str("end"),
             Self::Position(position) => position.fmt(f),
-            Self::Time(time) => write!(f, "{:.3}", Utc(*time)),
+            Self::Time(time) | Self::LogTime(time) => write!(f, "{:.3}", Utc(*time)),
         }
     }
 }
@@ -106,8 +110,8 @@ fn parse(text: &str, now: LogTime) -> Result<Until, &'static str> {
         return Ok(Until::Time(time));
     }
     let local = text.trim_end_matches(char::is_alphabetic).trim_end();
-    let lacks_zone =
-        !text.ends_with('z') && local.contains(':') && local.parse::<DateTime>().is_ok();
+    let is_local = Pieces::parse(local).is_ok_and(|pieces| pieces.offset().is_none());
+    let lacks_zone = !text.ends_with('z') && local.contains(':') && is_local;
     Err(if lacks_zone { ADD_ZONE } else { FORMS })
 }
 
@@ -140,6 +144,11 @@ fn parse_time(text: &str) -> Option<LogTime> {
     let joined = zones
         .iter()
         .fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    // jiff accepts offsets up to 25:59, which RFC 3339 does not.
+    let offset = Pieces::parse(&joined).ok()?.to_numeric_offset()?;
+    if offset.seconds().abs() >= 24 * 3600 {
+        return None;
+    }
     let time: Timestamp = joined.parse().ok()?;
     let nanos = u128::try_from(time.as_nanosecond()).ok()?;
     u64::try_from(nanos.div_ceil(1_000_000)).ok().map(LogTime)
@@ -203,6 +212,8 @@ mod tests {
             "2027-01-02",
             "2027-02-29T00:00Z",
             "2027-01-02T24:00Z",
+            "2027-01-02T08:58+25:00",
+            "2027-01-02T08:58-24:00",
             "2027-01-02T08:58+26:00",
             "1969-12-31T23:59Z",
         ] {

@@ -21,7 +21,7 @@ use self::cursor::{Cursor, Stride};
 pub use self::error::{FailedCommand, ReplayError};
 pub use self::rehearsal::{Difference, Rehearsal, RehearsalReport};
 pub use self::start::{ReplayStart, wait_for_history};
-use crate::recovery::history::{HistoryError, HistoryInfo, Until};
+use crate::recovery::history::{HistoryError, HistoryInfo, Until, WallTimes};
 
 /// A command that the cluster has applied, with its response.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +31,8 @@ pub struct Step<C, R> {
     pub position: ChangePosition,
     /// The log time at which the command was applied.
     pub time: LogTime,
+    /// The wall time at which the command was proposed, as [`Until::Time`] means it.
+    pub wall: LogTime,
     /// The command.
     pub command: C,
     /// The state machine's response.
@@ -52,6 +54,7 @@ pub struct Replay<S: StateMachine> {
     applier: Applier<S>,
     info: HistoryInfo,
     cursor: Cursor,
+    wall_times: WallTimes,
     /// The error that has ended the replay, and the command that has caused it.
     failed: Option<(HistoryError, Option<(ApplyContext, Bytes)>)>,
 }
@@ -90,7 +93,8 @@ impl<S: StateMachine> Replay<S> {
         until: impl Into<Until>,
         mut visit: impl FnMut(StepOf<S>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let until = until.into();
+        let until = self.wall_times.translate(until.into());
+        let until = until.map_err(ErrorOf::<S>::from)?;
         while self.visit_next(until, Stride::Entries, &mut visit)? {}
         Ok(())
     }
@@ -101,7 +105,7 @@ impl<S: StateMachine> Replay<S> {
     /// # Errors
     /// As for [`step`](Self::step).
     pub fn skip_until(&mut self, until: impl Into<Until>) -> Result<(), ErrorOf<S>> {
-        let until = until.into();
+        let until = self.wall_times.translate(until.into())?;
         while self.advance(until, Stride::Entries, &mut Trace::new(false))? {}
         Ok(())
     }
@@ -142,6 +146,7 @@ impl<S: StateMachine> Replay<S> {
             visit(Step {
                 position: at.into(),
                 time: at.time,
+                wall: self.wall_times.wall_of(at.time),
                 command,
                 response: response.take(),
             })?;

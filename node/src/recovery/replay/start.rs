@@ -7,7 +7,7 @@ use quorate_replica::Applier;
 use quorate_replica::internal::AnyApplier;
 
 use crate::recovery::backup::signature::ServiceSignature;
-use crate::recovery::history::{Base, History, HistoryError, Until};
+use crate::recovery::history::{Base, History, HistoryError, Until, WallTimes};
 use crate::recovery::replay::cursor::Cursor;
 use crate::recovery::replay::{ErrorOf, Replay};
 use crate::worker::block_on::block_on;
@@ -18,6 +18,7 @@ pub struct ReplayStart {
     base: Base,
     from: Option<Until>,
     until: Until,
+    wall_times: WallTimes,
 }
 
 impl ReplayStart {
@@ -31,6 +32,9 @@ impl ReplayStart {
         from: Option<Until>,
         until: Until,
     ) -> Result<Self, HistoryError> {
+        let wall_times = WallTimes::of(&mut *history);
+        let from = from.map(|from| wall_times.translate(from)).transpose()?;
+        let until = wall_times.translate(until)?;
         let base = match from {
             Some(from) => history.base(from)?,
             None => oldest_base(&mut *history, until)?,
@@ -40,11 +44,12 @@ impl ReplayStart {
             base,
             from,
             until,
+            wall_times,
         })
     }
 
     /// Like [`find`](Self::find), but begins as early as it can if `since` is a time before the
-    /// oldest base. Blocks.
+    /// oldest base, or a time that the clocks have skipped or repeated. Blocks.
     ///
     /// # Errors
     /// As for [`find`](Self::find).
@@ -53,23 +58,27 @@ impl ReplayStart {
         since: Until,
         until: Until,
     ) -> Result<Self, HistoryError> {
-        let (base, from) = match history.base(since) {
-            Err(error @ HistoryError::Unreachable { .. }) if matches!(since, Until::Time(_)) => {
+        let wall_times = WallTimes::of(&mut *history);
+        let start = wall_times.translate_start(since);
+        let until = wall_times.translate(until)?;
+        let (base, from) = match history.base(start) {
+            Err(error @ HistoryError::Unreachable { .. }) if matches!(start, Until::LogTime(_)) => {
                 let base = oldest_base(&mut *history, until)?;
-                if since.includes(base.index(), base.time()) {
+                if start.includes(base.index(), base.time()) {
                     return Err(error);
                 }
-                let first = Until::Time(base.time());
+                let first = Until::Time(wall_times.wall_of(base.time()));
                 tracing::warn!("the replay begins at {first}; the source has no state of {since}");
                 (base, None)
             }
-            base => (base?, Some(since)),
+            base => (base?, Some(start)),
         };
         Ok(Self {
             history,
             base,
             from,
             until,
+            wall_times,
         })
     }
 
@@ -94,6 +103,7 @@ impl ReplayStart {
         let mut applier = Applier::open(machine, self.base.membership().clone())?;
         let info = self.history.info().clone();
         let mut replay = Replay {
+            wall_times: self.wall_times.clone(),
             cursor: self.restore(applier.erased_mut())?,
             applier,
             info,

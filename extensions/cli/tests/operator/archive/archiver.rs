@@ -11,13 +11,12 @@ use quorate::config::ClientListenerConfig;
 use quorate::engine::Engine;
 use quorate::health::ProblemKind;
 use quorate::machine::Index;
-use quorate::offline::{Loss, NewMember, Until, restore_until};
+use quorate::offline::{History, Loss, NewMember, Until, change_member_engine, restore_until};
 use quorate::runtime::EngineChoice;
 use quorate::transport::{Clock, SystemClock};
 use quorate::{MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft};
 use quorate_tests::ClusterSetup;
 use quorate_tests::proxy::{Fault, Wire};
-use quorate_tests::skewed_clock::SkewedClock;
 use quorate_tests::small_disk::SmallDisk;
 use quorate_tests::sum::{Sum, read_sum};
 use quorate_tests::wait::eventually;
@@ -378,28 +377,78 @@ async fn idle_archive_is_complete_only_while_its_member_has_a_leader() {
 }
 
 #[tokio::test]
-async fn time_is_refused_while_log_time_differs_from_the_clocks() {
-    let setup = ClusterSetup::<Raft>::new("sums", [1]);
-    let directory = setup.directory("archive");
-    let clock = SkewedClock::default();
-    clock.set_ahead_ms(-3_600_000);
-    let builder = setup.builder(1, Sum::default()).clock(clock.clone());
-    let nodes = [builder.start().unwrap()];
-    write(&nodes[0]).await;
-    // Log time follows a step of the clock at once until it has settled.
-    tokio::time::sleep(2 * NodeConfig::default().election_timeout_max).await;
-    write(&nodes[0]).await;
-    clock.set_ahead_ms(0);
+async fn archive_names_engine_of_cluster_after_change_of_engine() {
+    let old = ClusterSetup::<Raft>::new("sums", [1]).on_files();
+    let directory = old.directory("archive");
+    let nodes = [old.start_node(1, Sum::default())];
     let (_listeners, addresses) = listen(&nodes).await;
     let archiver = Running::start(&directory, &addresses).await;
     archiver.reach(Index(1)).await;
-    let before_mistake = Until::Time(clock.wall());
-    eventually("the refusal", async || {
-        archiver.reach(write(&nodes[0]).await.0).await;
-        let loss = Loss::of(&mut Archive::open(&directory).unwrap(), before_mistake);
-        loss.is_err_and(|error| error.to_string().contains("log time differed"))
-    })
-    .await;
+    archiver.reach(write(&nodes[0]).await.0).await;
+    nodes[0].shutdown().await;
+    archiver.stop().await;
+    let engine = EngineKind::of::<MultiPaxos>();
+    let log = old.directory(1);
+    change_member_engine(&log, &[], engine).await.unwrap();
+
+    let new = ClusterSetup::<MultiPaxos>::new("sums", [1]).on_files();
+    fs::rename(&log, new.directory(1)).unwrap();
+    let nodes = [new.start_node(1, Sum::default())];
+    let (_listeners, addresses) = listen(&nodes).await;
+    let _archiver = Running::start(&directory, &addresses).await;
+    let archived = || Archive::open(&directory).unwrap().info().engine.clone();
+    eventually("the new engine", async || archived() == engine.name.0).await;
+}
+
+#[tokio::test]
+async fn full_disk_with_one_expired_base_recovers_by_pruning() {
+    let setup = ClusterSetup::<Raft>::new("sums", [1]);
+    let Some(disk) = SmallDisk::mount(&setup.directory("disk"), 1 << 20) else {
+        return;
+    };
+    let directory = setup.directory("disk/archive");
+    let nodes = [setup.start_node(1, Sum::default())];
+    let (_listeners, addresses) = listen(&nodes).await;
+    let archiver = Running::start(&directory, &addresses).await;
+    archiver.reach(Index(1)).await;
+    let client = admin(&addresses);
+    client.noop_write(vec![0; 256 << 10].into()).await.unwrap();
+    archiver.reach(write(&nodes[0]).await.0).await;
+    archiver.stop().await;
+    disk.leave_free(64 << 10);
+    write(&nodes[0]).await;
+
+    let config = ArchiverConfig::default().keep(Duration::from_secs(1));
+    let archiver = Running::with(&directory, client, config).await;
+    let is_pruned = |event: &_| matches!(event, ArchiverEvent::Pruned { .. });
+    archiver.wait_for("the pruning", is_pruned).await;
+    let last = write(&nodes[0]).await;
+    archiver.reach(last.0).await;
+    archiver.stop().await;
+    checked(&directory);
+    assert_restores(&directory, &[last]).await;
+}
+
+#[tokio::test]
+async fn backlog_larger_than_queue_is_archived_without_gap() {
+    let config = NodeConfig::default().keep_bytes(128 << 20);
+    let setup = ClusterSetup::<Raft>::new("sums", [1]).config(config);
+    let directory = setup.directory("archive");
+    let nodes = [setup.start_node(1, Sum::default())];
+    let (_listeners, addresses) = listen(&nodes).await;
+    let archiver = Running::start(&directory, &addresses).await;
+    archiver.reach(Index(1)).await;
+    archiver.stop().await;
+    let client = admin(&addresses);
+    for _ in 0..160 {
+        client.noop_write(vec![0; 256 << 10].into()).await.unwrap();
+    }
+    let last = write(&nodes[0]).await;
+    let archiver = Running::start(&directory, &addresses).await;
+    archiver.reach(last.0).await;
+    archiver.stop().await;
+    assert_eq!(checked(&directory).ranges.len(), 1);
+    assert_restores(&directory, &[last]).await;
 }
 
 #[tokio::test]

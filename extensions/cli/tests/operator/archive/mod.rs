@@ -1,6 +1,7 @@
 //! Tests of continuous archives, through the library and through the program.
 
 mod archiver;
+mod clocks;
 mod program;
 
 use std::path::{Path, PathBuf};
