@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use quorate_consensus_api::{Failure, GroupId, Index, LogTime, StateMachine, StorageError};
 use quorate_node::internal::{
     Archive, BackupHistory, History, HistoryError, RecoveryInternals, Replay, ReplayError,
-    ReplayStart, Until, wait_for_history,
+    ReplayStart, Until, WallTimes, wait_for_history,
 };
 use quorate_node::{DiskError, DiskStateMachine, OnDisk};
 
@@ -65,6 +65,8 @@ pub struct StoredEntries {
     pub first: Index,
     /// The log time before that entry, if it is known.
     pub time_before: Option<LogTime>,
+    /// The wall times of the entries.
+    pub wall_times: WallTimes,
 }
 
 /// The point at which a replay begins.
@@ -146,15 +148,20 @@ impl ReplayBuilder {
     /// entry, and an archive from the base at which a replay would begin.
     pub(super) fn open_entries(&self) -> Result<StoredEntries, HistoryError> {
         if self.path.is_dir() && !Archive::exists(&self.path) {
-            let survivor = wait_for_history(Survivor::open(&self.path)).map_err(unsuitable)?;
+            let mut survivor = wait_for_history(Survivor::open(&self.path)).map_err(unsuitable)?;
+            let first = survivor.log().first();
+            let mut wall_times = WallTimes::default();
+            wall_times.read(&mut survivor, first);
             return Ok(StoredEntries {
-                first: survivor.log().first(),
+                first,
+                wall_times,
                 time_before: None,
                 history: Box::new(survivor),
             });
         }
-        let (history, base) = self.find_start()?.into_parts();
+        let (mut history, base) = self.find_start()?.into_parts();
         Ok(StoredEntries {
+            wall_times: WallTimes::of(&mut *history),
             history,
             first: base.index().next(),
             time_before: Some(base.time()),

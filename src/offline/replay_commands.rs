@@ -36,7 +36,7 @@ impl<C> From<ReplayError<C>> for ListError<C> {
     }
 }
 
-/// Prints a line with the position, the log time and the decoded command for each command. A closed
+/// Prints a line with the position, the wall time and the decoded command for each command. A closed
 /// pipe, as with `head`, is not an error.
 pub fn list_commands<S>(mut replay: Replay<S>) -> Result<(), Explanation>
 where
@@ -46,7 +46,7 @@ where
     tracing::info!("listing the commands from {} on", replay.position());
     let mut out = BufWriter::new(io::stdout().lock());
     let listed = replay.steps_until(Until::End, |step| {
-        let time = Until::Time(step.time);
+        let time = Until::Time(step.wall);
         let remark = if step.position.index > committed {
             " (not known to be committed)"
         } else {

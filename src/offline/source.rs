@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_consensus_api::internal::{Explain, Explanation};
 use quorate_consensus_api::{ChangePosition, GroupId, NodeId, StateMachine};
 use quorate_node::internal::{
-    Archive, History, HistoryInfo, Loss, OpenBackupInternals, ServiceSignature, Until,
+    Archive, History, HistoryError, HistoryInfo, Loss, OpenBackupInternals, ServiceSignature, Until,
 };
 use quorate_node::{BackupError, BackupInfo, EngineKind, OpenBackup};
 
@@ -121,12 +121,15 @@ impl RestoreSource {
             )));
         }
         let mut check = || {
+            let loss = Loss::of(&mut self.history, until)?;
             if let Some(service) = service {
-                self.history.base(until)?.check_service(service)?;
+                self.history
+                    .base(loss.from.into())?
+                    .check_service(service)?;
             }
-            Loss::of(&mut self.history, until)
+            Ok(loss)
         };
-        check().map_err(|error| describe(&self.name, error.into()))
+        check().map_err(|error: HistoryError| describe(&self.name, error.into()))
     }
 
     /// Creates the log of `member` with the state before `until`, and returns `machine` with it.

@@ -141,15 +141,21 @@ pub(crate) async fn check_no_partitions(directory: &Path) -> Result<(), Explanat
 pub(crate) struct WithProgress<H> {
     history: H,
     bar: ProgressBar,
+    /// The entry of the last base. The indexes of a restored cluster begin far above 0.
+    base: Index,
 }
 
 impl<H: History> WithProgress<H> {
     pub(crate) fn new(history: H) -> Self {
-        let style = ProgressStyle::with_template("{wide_bar} entry {pos} of {len}");
-        let bar = ProgressBar::new(history.info().last.0)
+        let style = ProgressStyle::with_template("{wide_bar} {pos} of {len} entries");
+        let bar = ProgressBar::new(0)
             .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
             .with_finish(ProgressFinish::AndClear);
-        Self { history, bar }
+        Self {
+            history,
+            bar,
+            base: Index::ZERO,
+        }
     }
 }
 
@@ -159,11 +165,16 @@ impl<H: History> History for WithProgress<H> {
     }
 
     fn base(&mut self, until: Until) -> Result<Base, HistoryError> {
-        self.history.base(until)
+        let base = self.history.base(until)?;
+        self.base = base.index();
+        self.bar
+            .set_length(self.info().last.0.saturating_sub(self.base.0));
+        Ok(base)
     }
 
     fn entries(&mut self, first: Index) -> Result<Vec<Entry>, HistoryError> {
-        self.bar.set_position(first.prev().0);
+        self.bar
+            .set_position(first.prev().0.saturating_sub(self.base.0));
         self.history.entries(first)
     }
 

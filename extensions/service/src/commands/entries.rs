@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use quorate::StartError;
-use quorate::internal::{EntryReader, open_entries, select_replay};
+use quorate::internal::{EntryReader, WallTimes, open_entries, select_replay};
 use quorate::machine::{Index, LogTime};
 use quorate::offline::{History, HistoryError, Until};
 use quorate::storage::{Entry, StorageError};
@@ -23,6 +23,8 @@ pub(super) struct Entries<'a> {
     pub(super) next: Index,
     /// The log time before the first entry, if it is known.
     pub(super) time_before: Option<LogTime>,
+    /// The wall times of the entries that were read, and for a stored log of all entries.
+    pub(super) wall_times: WallTimes,
     /// The last entry to read, or `None` to wait for further entries.
     last: Option<Index>,
 }
@@ -49,6 +51,7 @@ impl<'a> Entries<'a> {
         Ok(Self {
             next: stored.first,
             time_before: stored.time_before,
+            wall_times: stored.wall_times,
             last: Some(stored.history.info().last),
             source: Source::Stored(stored.history),
         })
@@ -67,6 +70,7 @@ impl<'a> Entries<'a> {
             source: Source::Running(reader, runtime),
             next: first,
             time_before: None,
+            wall_times: WallTimes::default(),
             last: (!follows).then_some(applied),
         })
     }
@@ -86,7 +90,13 @@ impl<'a> Entries<'a> {
         }
         let entries = match &mut self.source {
             Source::Stored(history) => history.entries(self.next)?,
-            Source::Running(reader, runtime) => wait_for_entries(reader, runtime, self.next)?,
+            Source::Running(reader, runtime) => {
+                let entries = wait_for_entries(reader, runtime, self.next)?;
+                for entry in &entries {
+                    self.wall_times.observe(entry);
+                }
+                entries
+            }
         };
         self.next = entries.last().map_or(self.next, |last| last.index.next());
         Ok(entries)

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{ArgMatches, Args, Command};
 use quorate::changes::ChangePosition;
-use quorate::internal::CommandFinder;
+use quorate::internal::{CommandFinder, WallTimes};
 use quorate::machine::LogTime;
 use quorate::offline::Until;
 use quorate_cli::internal::Options;
@@ -71,20 +71,29 @@ fn print(
     is_json: bool,
     output: &mut Output,
 ) -> Result<(), Interrupted> {
-    let until = flags.until.unwrap_or_default();
+    let mut from = flags.from;
+    let mut until = flags.until.unwrap_or_default();
+    // A running member is read once, so its commands are selected by their own wall times.
+    if flags.source.is_some() {
+        from = from.map(|from| entries.wall_times.translate_start(from));
+        let translated = entries.wall_times.translate(until);
+        until = translated.map_err(|error| Exit::from(Explanation::from(error)))?;
+    }
     let before = entries.next.prev();
     let mut finder = CommandFinder::new(before, entries.time_before.unwrap_or(LogTime::ZERO));
     let mut piece = entries.read().map_err(Exit::from)?;
     let first_time = piece.first().map(|entry| entry.time);
     let start = ChangePosition::after_entry(before);
-    check_start(start, entries.time_before.or(first_time), flags).map_err(Exit::from)?;
+    let first_time = entries.time_before.or(first_time);
+    check_start(start, first_time, from, &entries.wall_times).map_err(Exit::from)?;
     while !piece.is_empty() {
         for command in piece.iter().flat_map(|entry| finder.commands_of(entry)) {
-            let precedes = |point| precedes(command.position, command.time, point);
-            if precedes(until) && !flags.from.is_some_and(precedes) {
+            let wall_times = &entries.wall_times;
+            let precedes = |point| precedes(command.position, command.time, point, wall_times);
+            if precedes(until) && !from.is_some_and(precedes) {
                 let line = Line {
                     position: command.position,
-                    time: command.time,
+                    time: wall_times.wall_of(command.time),
                     is_committed: entries.is_committed(command.position.index),
                     command: decode(command.bytes, is_json),
                     response: None,
@@ -94,7 +103,7 @@ fn print(
         }
         output.flush()?;
         let next = ChangePosition::after_entry(entries.next.prev());
-        if !precedes(next, finder.time(), until) {
+        if !precedes(next, finder.time(), until, &entries.wall_times) {
             break;
         }
         piece = entries.read().map_err(Exit::from)?;
@@ -102,10 +111,11 @@ fn print(
     Ok(())
 }
 
-/// Returns whether a command at `position` and `time` is before `point`.
-fn precedes(position: ChangePosition, time: LogTime, point: Until) -> bool {
+/// Returns whether a command at `position` and the log time `time` is before `point`.
+fn precedes(position: ChangePosition, time: LogTime, point: Until, wall_times: &WallTimes) -> bool {
     match point {
         Until::Position(end) => position < end,
+        Until::Time(end) => wall_times.wall_of(time) < end,
         point => point.includes(position.index, time),
     }
 }
@@ -115,9 +125,10 @@ fn precedes(position: ChangePosition, time: LogTime, point: Until) -> bool {
 fn check_start(
     start: ChangePosition,
     time: Option<LogTime>,
-    flags: &LogFlags,
+    from: Option<Until>,
+    wall_times: &WallTimes,
 ) -> Result<(), Explanation> {
-    match (flags.from, time) {
+    match (from, time) {
         _ if start == ChangePosition::START => {}
         (Some(Until::Position(from)), _) if from < start => {
             let cause = format!("the log begins at {start}, after {from}");
@@ -125,7 +136,7 @@ fn check_start(
             return Err(Explanation::new(cause).with_remedy(remedy));
         }
         (Some(Until::Position(_)), _) => {}
-        (Some(from), Some(time)) if precedes(start, time, from) => {}
+        (Some(from), Some(time)) if precedes(start, time, from, wall_times) => {}
         _ => tracing::warn!("the list begins at {start}; any earlier commands are missing"),
     }
     Ok(())

@@ -81,7 +81,7 @@ pub(super) fn replay<S: Servable>(
         replay.steps_until(Until::End, |step| {
             let line = Line {
                 position: step.position,
-                time: step.time,
+                time: step.wall,
                 is_committed: step.position.index <= committed,
                 command: Shown::new(&step.command, is_json),
                 response: Some(Shown::new(&step.response, is_json)),

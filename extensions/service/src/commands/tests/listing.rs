@@ -78,6 +78,39 @@ async fn log_omits_retries_as_replay_does<E: Engine>() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn listed_and_typed_times_after_clock_step_are_wall_times() {
+    let state = in_memory();
+    let mut shell = Shell::new(&state);
+    shell.clock.set_ahead_ms(-3_600_000);
+    let member = shell.serve(&state, "a", "data").await;
+    // Log time follows a step of the clock at once until it has settled.
+    tokio::time::sleep(3 * NodeConfig::default().election_timeout_max).await;
+    member.node.propose(Command::Add(1)).await.unwrap();
+    tokio::time::sleep(NodeConfig::default().heartbeat).await;
+    shell.clock.set_ahead_ms(0);
+    eventually("the problem", async || {
+        !member.node.health().await.problems.is_empty()
+    })
+    .await;
+    member.node.propose(Command::Add(2)).await.unwrap();
+    let [first, second] = [1, 2].map(|number| json!({ "Add": number }));
+    let recent = shell.column("log --from 10m~ago", "command");
+    assert_eq!(recent, [second.clone()]);
+    let times = shell.column("log", "time");
+
+    member.stop().await;
+    let time = times[1].as_str().unwrap();
+    for command in ["log data", "replay data"] {
+        assert_eq!(shell.column(command, "time"), times);
+        let listed = |range: &str| shell.column(&format!("{command} {range}"), "command");
+        assert_eq!(listed(&format!("--until {time}")), [first.clone()]);
+        // The clock has skipped that time.
+        assert_eq!(listed("--from 10m~ago"), [first.clone(), second.clone()]);
+        shell.fails(&format!("{command} --until 10m~ago"), 1, "stepped forward");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn log_on_each_engine_omits_retries_as_replay_does() {
     #[cfg(feature = "raft")]
     log_omits_retries_as_replay_does::<quorate::Raft>().await;

@@ -15,6 +15,7 @@ use quorate::client::{ClientAccess, Permission};
 use quorate::config::ClientListenerConfig;
 use quorate::engine::{DefaultEngine, Engine};
 use quorate::{ClientListener, FileLog, Node, NodeConfig, Tcp};
+use quorate_tests::skewed_clock::SkewedClock;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -61,6 +62,8 @@ struct Shell {
     directory: TempDir,
     program: &'static str,
     endpoint: Option<String>,
+    /// The clock of the members.
+    clock: SkewedClock,
 }
 
 #[derive(Debug)]
@@ -88,6 +91,7 @@ impl Shell {
                 "counter"
             },
             endpoint: None,
+            clock: SkewedClock::default(),
         }
     }
 
@@ -117,6 +121,7 @@ impl Shell {
         let builder = Node::builder(cluster, 1, [1], state.open(&data, None).unwrap())
             .engine::<E>()
             .config(config)
+            .clock(self.clock.clone())
             .storage(FileLog::open(state.log_directory(&data)).unwrap())
             .transport(Tcp::bind(1, &[(1, "127.0.0.1:0")]).await.unwrap());
         let node = builder.start_async().await.unwrap();
