@@ -71,3 +71,17 @@ fn archive_that_begins_at_high_index_is_restored_continued_and_pruned() {
     assert_eq!(fixture.prune(u64::MAX), 1);
     assert_eq!(ranges(&fixture.check()), [(FIRST + 25, FIRST + 30)]);
 }
+
+/// The archiver of the commit in the directory's name wrote it, while log time was an hour behind
+/// the clocks. A counter added 1 before the time below, and again in entry 9.
+#[test]
+fn stored_archive_with_clock_record_translates_time() {
+    let directory =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("src/recovery/archive/data/fee51e79");
+    let mut archive = Archive::open(directory).unwrap();
+    let survey = archive.check(|_| ()).unwrap();
+    assert_eq!((ranges(&survey), survey.faults), (vec![(6, 10)], vec![]));
+    assert_eq!(archive.settled, Index(10));
+    let loss = Loss::of(&mut archive, Until::Time(LogTime(1_799_417_094_934))).unwrap();
+    assert_eq!((loss.from.index, loss.commands), (Index(9), 1));
+}
