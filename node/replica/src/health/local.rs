@@ -9,6 +9,7 @@ use quorate_consensus_api::{LogTime, NodeId, Time};
 use crate::config::NodeConfig;
 use crate::health::text::{approximate, truncate};
 use crate::health::{MemberReport, Problem, space};
+use crate::log_time::ClockRecord;
 
 /// Maximum number of conditions and of certificates in a report. With the limit on their texts, a
 /// report fits into the smallest frame.
@@ -85,7 +86,9 @@ pub(crate) fn disk_full() -> Condition {
 pub(crate) fn add_log_time(report: &mut MemberReport, ahead_ms: Option<i64>, config: &NodeConfig) {
     report.log_time_ahead_ms = ahead_ms.unwrap_or(0);
     let difference = Duration::from_millis(report.log_time_ahead_ms.unsigned_abs());
-    if difference <= config.clock_ahead_max {
+    // The delay of the members' clock readings causes a smaller difference.
+    let tolerance = Duration::from_millis(ClockRecord::TOLERANCE_MS);
+    if difference <= config.clock_ahead_max.max(tolerance) {
         return;
     }
     let direction = if report.log_time_ahead_ms > 0 {
