@@ -282,7 +282,7 @@ fn etcd_remedy(settings: &Settings, loss: Option<&Loss>) -> Option<String> {
     is_of_etcd(settings).then(|| match loss {
         // `--force-new-cluster` would keep the commands that the operator wants to undo.
         Some(loss) => format!(
-            "run `quorate-etcd restore` on it with --until {} --bump-revision 1000000000 --mark-compacted, and a new --data-dir",
+            "run `quorate-etcd restore` on it with --until {}, and a new --data-dir",
             loss.from
         ),
         None => "start quorate-etcd on it with --force-new-cluster".to_owned(),

@@ -99,9 +99,6 @@ impl Restore<'_> {
             },
             until => self.convert_past_state(until.unwrap_or_default())?,
         }
-        if self.flags.revision_bump > 0 {
-            self.bump_revision().await?;
-        }
         let origin = self.origin().await?;
         self.directory.save_origin(&origin)?;
         Ok(self.create_log(destination, &origin).await?)
@@ -163,33 +160,11 @@ impl Restore<'_> {
         let replay = replay(self.file).from(end).until(end);
         let replay = replay.open(State::default())?;
         let info = replay.info().clone();
-        if self.flags.revision_bump == 0 {
-            eprintln!(
-                "quorate-etcd: later revisions will be used again, so watchers and caches may miss changes; \
-                 unless all clients restart, restore with --bump-revision 1000000000 --mark-compacted"
-            );
-        }
         let past = replay.into_state();
         self.warn(&past.restore_warnings());
         let state = past.into_restored();
         let state = state.map_err(|failure| self.snapshot_error(&failure))?;
         Ok(self.write_state(info.cluster, &state)?)
-    }
-
-    /// Replaces the backup by a backup with the bumped revision. Reads the state through a
-    /// temporary log, which works for all formats.
-    async fn bump_revision(&self) -> Result<(), String> {
-        let log = self.directory.new_log();
-        let amount = self.flags.revision_bump;
-        let cluster = self.describe_backup().await?.cluster;
-        let _ = fs::remove_dir_all(&log); // of an interrupted attempt
-        let destination = Destination::begin(&log, None).map_err(|error| error.to_string())?;
-        let mut state = self.create_log(destination, &self.origin().await?).await?;
-        fs::remove_dir_all(&log).map_err(|error| self.write_error(&error))?;
-        state
-            .bump_revision(amount)
-            .map_err(|failure| format!("--bump-revision={amount}: {}", failure.0))?;
-        self.write_state(cluster, &state)
     }
 
     /// Replaces the backup by a backup of `state`.

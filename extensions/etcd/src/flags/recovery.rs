@@ -46,9 +46,6 @@ pub struct RestoreFlags {
     pub skips_hash_check: bool,
     /// Whether a snapshot that was saved without a majority is restored.
     pub accepts_missing_writes: bool,
-    /// The number that is added to the revision. If it is not 0, all earlier revisions are
-    /// compacted.
-    pub revision_bump: u64,
     /// The point in an archive or in a stopped member's log before which the restore ends.
     pub until: Option<Until>,
 }
@@ -76,7 +73,6 @@ impl RestoreFlags {
         };
         let mut files = Vec::new();
         let mut others = Vec::new();
-        let mut marks_compacted = false;
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
                 files.push(word.clone());
@@ -94,13 +90,9 @@ impl RestoreFlags {
                 "help" | "h" => return Ok((flags, vec![word.clone()])),
                 "skip-hash-check" => flags.skips_hash_check = switch(name, given)?,
                 "accept-missing-writes" => flags.accepts_missing_writes = switch(name, given)?,
-                "mark-compacted" => marks_compacted = switch(name, given)?,
-                "bump-revision" => {
-                    let value = value()?;
-                    let invalid =
-                        |_| format!("--bump-revision={value}: write a number, such as 1000000000");
-                    flags.revision_bump = value.trim().parse().map_err(invalid)?;
-                }
+                // Every restore raises the revision, and compacts the history.
+                "mark-compacted" => switch(name, given).map(drop)?,
+                "bump-revision" => value().map(drop)?,
                 "until" => {
                     let until: Until = value()?
                         .parse()
@@ -113,11 +105,6 @@ impl RestoreFlags {
                 }
                 _ => others.push(word.clone()),
             }
-        }
-        if marks_compacted != (flags.revision_bump > 0) {
-            return Err(Explanation::new(
-                "give both --bump-revision and --mark-compacted, or neither",
-            ));
         }
         if files.is_empty() {
             return Err(Explanation::new(
@@ -149,36 +136,34 @@ mod tests {
 
     use super::*;
 
-    fn extract(line: &str) -> Result<(bool, u64, String), String> {
+    fn extract(line: &str) -> Result<(bool, String), String> {
         let (flags, rest) = RestoreFlags::extract(line.split(' ').map(str::to_owned))?;
-        Ok((flags.skips_hash_check, flags.revision_bump, rest.join(" ")))
+        Ok((flags.skips_hash_check, rest.join(" ")))
     }
 
     #[test]
     fn restore_in_any_spelling_is_normalized() {
-        for (line, skips, bump) in [
-            ("restore a.db --name n1", false, 0),
-            ("snapshot restore --name n1 --skip-hash-check a.db", true, 0),
+        for (line, skips) in [
+            ("restore a.db --name n1", false),
+            ("snapshot restore --name n1 --skip-hash-check a.db", true),
             (
                 "snapshot restore --endpoints b:1 a.db --skip-hash-check=false -name=n1 -w json",
                 false,
-                0,
             ),
             (
                 "restore --bump-revision 5 --mark-compacted a.db --name=n1 --initial-memory-map-size=1",
                 false,
-                5,
             ),
         ] {
             assert_eq!(
                 extract(line),
-                Ok((skips, bump, "restore a.db --name=n1".to_owned())),
+                Ok((skips, "restore a.db --name=n1".to_owned())),
                 "{line}"
             );
         }
         assert_eq!(
             extract("--name restore"),
-            Ok((false, 0, "--name restore".to_owned()))
+            Ok((false, "--name restore".to_owned()))
         );
     }
 
@@ -186,9 +171,6 @@ mod tests {
     fn invalid_restore_error_names_remedy() {
         for (line, expected) in [
             ("restore --name n1", "restore needs a file"),
-            ("restore a.db --bump-revision=5", "give both"),
-            ("restore a.db --mark-compacted", "give both"),
-            ("restore a.db --bump-revision=-1", "write a number"),
             ("restore a --until=soon", "--until: invalid position"),
             ("restore a.db --bump-revision", "needs a value"),
             ("restore a.db --skip-hash-check=no", "write true or false"),

@@ -6,10 +6,10 @@
 //! ```
 
 mod bolt;
-mod bump;
 mod export;
 mod file;
 mod import;
+mod restored;
 mod schema;
 mod stream;
 #[cfg(test)]

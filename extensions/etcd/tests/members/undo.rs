@@ -137,12 +137,11 @@ async fn delete_of_prefix_is_undone_from_stopped_member() {
     let mut old = EtcdCluster::start("paxos").await;
     old.enable_auth([1; 3]).await;
     old.log_in().await;
-    let (revision, _) = make_mistake(&old).await;
+    let (revision, newest) = make_mistake(&old).await;
     (1..=3).for_each(|id| old.terminate(id));
     let until = find_mistake(&old.data(1)).await;
     let new = restore(&old, &old.data(1), vec![until], revision).await;
-    // The leased key and its revocation take two revisions.
-    assert_eq!(new.put(1, "next".to_owned()).await, revision + 3);
+    assert!(new.put(1, "next".to_owned()).await > newest + 1000);
 }
 
 #[tokio::test]

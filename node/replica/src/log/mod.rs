@@ -59,11 +59,12 @@ impl<M> LogState<M> {
         self.commit
     }
 
-    /// Returns the last compacted index.
+    /// Returns the highest commit index that is written to the log, or queued for it.
     pub(crate) const fn watermark(&self) -> Index {
         self.watermark
     }
 
+    /// Returns the last compacted index.
     pub(crate) const fn compacted(&self) -> Index {
         self.compacted
     }
