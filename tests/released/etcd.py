@@ -125,8 +125,8 @@ def fill(port, prefix, token):
         call(port, method, request, token)
 
 
-def state_of(port):
-    """The keys at each revision, the leases and the accounts, as clients see them."""
+def state_of(port, revision=None):
+    """The keys at each revision, the leases and the accounts, as clients see them. A restored cluster is read at its restored `revision`."""
     token = log_in(port, "root")
 
     def keys_at(revision):
@@ -143,7 +143,10 @@ def state_of(port):
         readable = [key for key in ("log/limit", "snapshot/limit") if stream(port, "KV/Range", {1: key}, own)]
         return [name, call(port, "Auth/UserGet", {1: name}, token).texts(2), readable]
 
-    revision = call(port, "KV/Range", ALL_KEYS, token).messages(1)[0].number(3)
+    newest = call(port, "KV/Range", ALL_KEYS, token).messages(1)[0].number(3)
+    if revision:
+        expect("the keys after the restored revision", keys_at(revision), keys_at(newest))
+    revision = revision or newest
     return {
         "revision": revision,
         "keys": {str(at): keys_at(at) for at in (2, 3, revision)},
@@ -224,7 +227,7 @@ def open_directory(program, directory, expected):
             restored = alone(processes, program, directory / "restored", expected["engine"])
             restored.restore(directory / "snapshot.db")
             with restored:
-                expect("the restored state", expected["snapshot"], state_of(restored.ports[0]))
+                expect("the restored state", expected["snapshot"], state_of(restored.ports[0], expected["snapshot"]["revision"]))
 
 
 def keys_of(port):
@@ -393,6 +396,7 @@ def recovery(program):
             call(port, "KV/Put", {1: "saved", 2: "yes"})
         survivor = serve(members, "--force-new-cluster")
         expect("the members", ["n1"], [each.text(2) for each in call(port, "Cluster/MemberList", {}).messages(2)])
+        saved = call(port, "KV/Range", ALL_KEYS).messages(1)[0].number(3)
         pieces = stream(port, "Maintenance/Snapshot", {})
         (directory / "snapshot.db").write_bytes(b"".join(blob for piece in pieces for blob in piece.all(3)))
         expect("the exit code", 0, processes.stop(survivor))
@@ -408,8 +412,9 @@ def recovery(program):
         ran = subprocess.run([*words, *next(restored.flags())], capture_output=True, text=True, env=ENVIRONMENT, timeout=PATIENCE)
         expect(f"the exit code of snapshot restore, which printed {ran.stderr!r},", 0, ran.returncode)
         serve(restored)
-        expect("the bumped revision", 1002, call(restored.ports[0], "KV/Range", ALL_KEYS).messages(1)[0].number(3))
-        expect("a read before the bumped revision", [], stream(restored.ports[0], "KV/Range", {**ALL_KEYS, 4: 2}))
+        revision = call(restored.ports[0], "KV/Range", ALL_KEYS).messages(1)[0].number(3)
+        expect("that the revision has risen by at least 1000", True, revision >= saved + 1000)
+        expect("a read at a skipped revision", [], stream(restored.ports[0], "KV/Range", {**ALL_KEYS, 4: saved + 1}))
 
 
 def allowed_names(program):

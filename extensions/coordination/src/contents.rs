@@ -13,7 +13,7 @@ use imbl::{OrdMap, Vector};
 
 use crate::event::Event;
 use crate::event_list::EventList;
-use crate::history::History;
+use crate::history::{Gap, History};
 use crate::key_range::{End, KeyRange};
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
@@ -114,14 +114,9 @@ impl Contents {
     /// depend on how much is reclaimed.
     pub(crate) fn size_bytes(&self) -> u64 {
         // The history begins with the compacted revisions that are not reclaimed yet.
-        let unreclaimed = match self.history.oldest() {
-            Some((oldest, _)) => self.compacted.0.saturating_sub(oldest.0),
-            None => 0,
-        };
+        let unreclaimed = self.history.count_before(self.compacted);
         let mut size = self.keys_size_bytes;
-        if let Ok(at) = usize::try_from(unreclaimed)
-            && let Some(before) = self.events_size_before.get(at)
-        {
+        if let Some(before) = self.events_size_before.get(unreclaimed) {
             size += self.events_size_bytes - before;
         }
         size
@@ -277,8 +272,8 @@ impl Contents {
         Ok(digest)
     }
 
-    /// Checks that the revision `asked` is neither compacted nor in the future. `None` is the
-    /// current revision.
+    /// Checks that the revision `asked` is neither compacted, nor discarded by a restore, nor in
+    /// the future. `None` is the current revision.
     pub(crate) fn check_readable(&self, asked: Option<Revision>) -> Result<(), Refusal> {
         match asked {
             Some(asked) if asked > self.revision => Err(Refusal::Future {
@@ -289,7 +284,11 @@ impl Contents {
                 asked,
                 compacted: self.compacted,
             }),
-            _ => Ok(()),
+            Some(asked) => match self.history.end_of_gap(asked) {
+                Some(compacted) => Err(Refusal::Compacted { asked, compacted }),
+                None => Ok(()),
+            },
+            None => Ok(()),
         }
     }
 
@@ -573,17 +572,10 @@ impl Contents {
         self.digest = self.digest.wrapping_sub(removed.digest());
     }
 
-    /// Continues at the higher `revision`, without any history.
-    pub(crate) fn skip_to(&mut self, revision: Revision) {
-        *self = Self {
-            revision,
-            compacted: revision,
-            keys: std::mem::take(&mut self.keys),
-            live_bytes: self.live_bytes,
-            keys_size_bytes: self.keys_size_bytes,
-            digest: self.digest,
-            ..Self::default()
-        };
+    /// Continues at the end of `gap`, which must follow all revisions and gaps.
+    pub(crate) fn skip(&mut self, gap: Gap) {
+        self.history.push_gap(gap);
+        self.revision = gap.start;
     }
 
     /// Sets the current revision and the compaction revision, for restores and imports.

@@ -15,6 +15,12 @@
 //! values are gone. Such a snapshot starts with "QRCOORD2". A delete may then name a missing key,
 //! and a put may start with `3: u8  create  version: u64`, followed by the usual fields.
 //!
+//! If a restore has left gaps in the uncompacted history, these precede the magic:
+//!
+//! ```text
+//! "QRCOORDG"  ( 1: u8  last revision before the gap  revision at its end: u64 )*  0: u8
+//! ```
+//!
 //! `tests/released/data/0896e3d/coordination.tar.xz` is the fixture of the oldest release.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
@@ -23,6 +29,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_consensus_api::{Failure, LogTime, Snapshot};
 
+use crate::contents::Contents;
+use crate::history::Gap;
 use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
@@ -35,6 +43,8 @@ use crate::store::leases::TimeSource;
 const MAGIC: &[u8; 8] = b"QRCOORD1";
 /// The magic of a snapshot whose oldest revision changes keys without known previous values.
 const MAGIC_IMPORTED: &[u8; 8] = b"QRCOORD2";
+/// The magic of the gaps, which precede the other magic.
+const MAGIC_GAPS: &[u8; 8] = b"QRCOORDG";
 /// Tag that precedes each item of a list. In a list of events, the tag of a put.
 const MORE: u8 = 1;
 /// Tag of a delete in a list of events.
@@ -60,6 +70,7 @@ impl Snapshot for StoreSnapshot {
         let out = &mut BufWriter::new(out);
         let first = contents.changes_from(contents.compacted()).next();
         let is_imported = first.is_some_and(|(_, events)| !events.iter().all(is_consistent));
+        write_gaps(out, contents)?;
         out.write_all(if is_imported { MAGIC_IMPORTED } else { MAGIC })?;
         write_numbers(
             out,
@@ -108,6 +119,32 @@ impl Snapshot for StoreSnapshot {
     }
 }
 
+/// Writes the gaps in the uncompacted history, if there are any.
+fn write_gaps(out: &mut impl Write, contents: &Contents) -> io::Result<()> {
+    let gaps = contents.history().gaps();
+    let gaps = &gaps[gaps.partition_point(|gap| gap.start <= contents.compacted())..];
+    if gaps.is_empty() {
+        return Ok(());
+    }
+    out.write_all(MAGIC_GAPS)?;
+    for gap in gaps {
+        out.write_all(&[MORE])?;
+        write_numbers(out, [gap.last.0, gap.start.0])?;
+    }
+    out.write_all(&[END])
+}
+
+fn read_gaps(from: &mut impl BufRead, contents: &mut Contents) -> Result<(), Failure> {
+    while read_tag(from)? != END {
+        let [last, start] = read_numbers(from)?.map(Revision);
+        if last < contents.revision() || start <= last {
+            return Err(Failure("the gaps of the snapshot are out of order".into()));
+        }
+        contents.skip(Gap { last, start });
+    }
+    Ok(())
+}
+
 const fn encode_time(source: TimeSource) -> u64 {
     match source {
         TimeSource::Log(time) => time.0,
@@ -152,12 +189,17 @@ fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
 /// start at `first_serial`.
 pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Failure> {
     let from = &mut BufReader::new(from);
-    if ![*MAGIC, *MAGIC_IMPORTED].contains(&read_array(from)?) {
+    let mut store = Store::default();
+    let mut magic = read_array(from)?;
+    if magic == *MAGIC_GAPS {
+        read_gaps(from, &mut store.contents)?;
+        magic = read_array(from)?;
+    }
+    if ![*MAGIC, *MAGIC_IMPORTED].contains(&magic) {
         return Err(Failure(
             "the snapshot does not belong to a coordination store".into(),
         ));
     }
-    let mut store = Store::default();
     let Store {
         contents, leases, ..
     } = &mut store;

@@ -17,6 +17,7 @@ use quorate_consensus_api::{ApplyContext, Failure, Index, LogTime, StateMachine}
 
 use crate::command::{Answer, Command, Done};
 use crate::contents::Contents;
+use crate::history::Gap;
 use crate::lease_id::LeaseId;
 use crate::refusal::Refusal;
 use crate::revision::Revision;
@@ -134,11 +135,13 @@ impl StateMachine for Store {
         self.version = version;
     }
 
-    /// Moves the revision above every revision of the old cluster, and compacts the history. So no
-    /// fencing token repeats, and a watcher of the old cluster fails instead of missing changes.
+    /// Moves the revision above every revision of the old cluster, so that no fencing token
+    /// repeats. The skipped revisions count as compacted, so a watcher that has seen a lost change
+    /// fails. The earlier history stays readable.
     fn cluster_restored(&mut self, start: Index) {
-        let revision = Index(self.contents.revision().0).skip_issued(start);
-        self.contents.skip_to(Revision(revision.0));
+        let last = self.contents.revision();
+        let start = Revision(Index(last.0).skip_issued(start).0);
+        self.contents.skip(Gap { last, start });
         self.watches.reset(&self.contents);
     }
 

@@ -223,7 +223,9 @@ impl Watch {
         }
         let changes = state.changes.clone();
         let newest = state.revision;
-        let compacted = state.compacted;
+        // The watch has seen the revision before `first`.
+        let gap_end = changes.end_of_gap(first.prev());
+        let compacted = state.compacted.max(gap_end.unwrap_or_default());
         drop(state);
         let mut is_gone = first < compacted;
         is_gone &= !mutated("watch/compaction-unnoticed");

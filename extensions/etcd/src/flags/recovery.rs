@@ -90,7 +90,7 @@ impl RestoreFlags {
                 "help" | "h" => return Ok((flags, vec![word.clone()])),
                 "skip-hash-check" => flags.skips_hash_check = switch(name, given)?,
                 "accept-missing-writes" => flags.accepts_missing_writes = switch(name, given)?,
-                // Every restore raises the revision, and compacts the history.
+                // Every restore raises the revision, and refuses the revisions that it skips.
                 "mark-compacted" => switch(name, given).map(drop)?,
                 "bump-revision" => value().map(drop)?,
                 "until" => {

@@ -429,12 +429,6 @@ impl StateMachine for State {
 
     fn cluster_restored(&mut self, start: Index) {
         self.store.cluster_restored(start);
-        let store_bytes = self.store.size_bytes();
-        self.published
-            .store_bytes
-            .store(store_bytes, Ordering::Relaxed);
-        self.quotas.clear_if_room(EMPTY_BYTES + store_bytes);
-        self.publish_limits();
     }
 
     fn may_block(&self) -> bool {

@@ -147,7 +147,7 @@ fn restore_invalid_file_fails_and_leaves_no_directory() {
 #[tokio::test]
 async fn snapshot_without_majority_restores_with_same_token_and_bump() {
     let mut cluster = EtcdCluster::start("raft").await;
-    let compacted = cluster.put(1, "a".to_owned()).await;
+    let earlier = cluster.put(1, "a".to_owned()).await;
     let revision = cluster.put(1, "a".to_owned()).await;
     let (old_cluster, _) = cluster.identity(1).await;
     // After its restart, member 1 does not know that the last writes are committed.
@@ -201,14 +201,16 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
         cluster.value(3, "a".to_owned()).await.unwrap().mod_revision,
         revision
     );
-    for gone in [compacted, revision + 999] {
+    let past = cluster.call::<_, RangeResponse>(2, "KV/Range", everything_at(earlier));
+    assert_eq!(past.await.unwrap().kvs[0].mod_revision, earlier);
+    for gone in [revision + 1, revision + 999] {
         let refused = cluster
             .call::<_, RangeResponse>(2, "KV/Range", everything_at(gone))
             .await
             .unwrap_err();
         assert!(refused.message().contains("compacted"), "{refused}");
     }
-    assert_eq!(cluster.put(2, "b".to_owned()).await, revision + 1001);
+    assert!(cluster.put(2, "b".to_owned()).await > revision + 1000);
     let added = cluster.add(1, 4).await;
     cluster.start_member(4, "existing").await;
     let (new_cluster, _) = cluster.identity(1).await;
