@@ -248,7 +248,8 @@ fn damaged_snapshot_of_only_member_prevents_start() {
         .admin(1, &["snapshot"])
         .expect("the snapshot succeeds");
     assert!(process.end_by("-TERM"));
-    damage(&files(&cluster.data(1).join("snapshots"), "snap")[0]);
+    let snapshots = files(&cluster.data(1).join("snapshots"), "snap");
+    damage(snapshots.last().unwrap());
     let refusal = output_of(&mut command).expect_err("the member fails to start");
     assert!(
         refusal.contains("no other member") && refusal.contains("restore a backup"),
