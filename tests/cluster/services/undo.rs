@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use quorate::changes::ChangePosition;
 use quorate::engine::Engine;
-use quorate::offline::{
-    History, NewMember, ReplayBuilder, Survivor, Until, replay, restore_until_deferred,
-};
+use quorate::offline::{History, NewMember, ReplayBuilder, Survivor, Until, replay, restore_until};
 use quorate::{Node, NodeConfig, NodeId};
 use quorate_node::internal::NodeInternals;
 use quorate_tests::jobs::{Command, Jobs};
@@ -69,7 +67,7 @@ pub(crate) async fn undo_after_backups_and_restarts_reaches_every_position<E: En
     let engine = survivor.engine();
     let member = NewMember::new("new", NodeId(2), [], setup.directory(2));
     let until = Until::Position(states[0].0);
-    restore_until_deferred(survivor, until, engine, &member, None)
+    restore_until(survivor, until, engine, &member, State::default())
         .await
         .unwrap();
     let recovered = setup.other_cluster("new", [2]);
