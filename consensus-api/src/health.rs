@@ -49,7 +49,8 @@ problem_kinds! {
     Stopped = "stopped",
     /// The node was removed from the cluster.
     Removed = "removed",
-    /// Several clusters have the same name, or a member belongs to another cluster.
+    /// Several clusters have the same name, a member or a listed peer belongs to another cluster,
+    /// or the initial members have different states.
     ClusterMismatch = "cluster_mismatch",
     /// The cluster or a member has no leader. With a leaderless engine, it reaches no majority.
     NoLeader = "no_leader",
