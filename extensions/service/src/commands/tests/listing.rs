@@ -95,7 +95,7 @@ async fn listed_and_typed_times_after_clock_step_are_wall_times() {
     member.node.propose(Command::Add(2)).await.unwrap();
     let [first, second] = [1, 2].map(|number| json!({ "Add": number }));
     let recent = shell.column("log --from 10m~ago", "command");
-    assert_eq!(recent, [second.clone()]);
+    assert_eq!(recent, std::slice::from_ref(&second));
     let times = shell.column("log", "time");
 
     member.stop().await;
@@ -103,7 +103,10 @@ async fn listed_and_typed_times_after_clock_step_are_wall_times() {
     for command in ["log data", "replay data"] {
         assert_eq!(shell.column(command, "time"), times);
         let listed = |range: &str| shell.column(&format!("{command} {range}"), "command");
-        assert_eq!(listed(&format!("--until {time}")), [first.clone()]);
+        assert_eq!(
+            listed(&format!("--until {time}")),
+            std::slice::from_ref(&first)
+        );
         // The clock has skipped that time.
         assert_eq!(listed("--from 10m~ago"), [first.clone(), second.clone()]);
         shell.fails(&format!("{command} --until 10m~ago"), 1, "stepped forward");
