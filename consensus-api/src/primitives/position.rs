@@ -21,7 +21,7 @@ impl Index {
     /// `start`, the counter skips 2^32 values instead.
     #[must_use]
     pub const fn skip_issued(self, start: Self) -> Self {
-        if self.0 < start.0 {
+        if self.0 <= start.0 {
             start
         } else {
             Self(self.0.saturating_add(1 << 32))

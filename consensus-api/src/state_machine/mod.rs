@@ -288,7 +288,8 @@ pub trait StateMachine: Send + 'static {
     /// need no such step. A state machine that contains another must pass the call on.
     ///
     /// Each initial member calls this method before the first command. A state that persists
-    /// itself may get the same call again after a crash. Partitions get no call.
+    /// itself may get a call with the same `start` again after a crash, and must then change
+    /// nothing. States on disk and partitions get no call.
     fn cluster_restored(&mut self, start: Index) {
         let _ = start;
     }

@@ -21,8 +21,11 @@ pub trait Outbox<C> {
     /// The type of the events.
     type Event: Send + 'static;
 
-    /// Returns up to `count_max` of the oldest events, each with its sequence number. Sequence
-    /// numbers begin at 1 or above, increase, and are never used again.
+    /// Returns the `count_max` oldest events, or all events if there are fewer. Each has its
+    /// sequence number. Sequence numbers begin at 1 or above, increase, and are never used again.
+    ///
+    /// The first start of a restored cluster reads all events once, before any migration. So read
+    /// every older schema too, and return no events if the schema has no outbox yet.
     ///
     /// # Errors
     /// An error of the database. The deliverer logs it and retries. At the first start of a

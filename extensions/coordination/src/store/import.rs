@@ -18,7 +18,7 @@ use crate::store::leases::{TTL_SECONDS_MAX, TTL_SECONDS_MIN};
 /// A builder that creates a [`Store`] from changes in revision order, such as those of an
 /// [`Export`](crate::Export). Deterministic: the same calls build the same store.
 ///
-/// Keys keep their revisions and versions. The store's history cannot have gaps. If a revision is
+/// Keys keep their revisions and versions. An imported history cannot have gaps. If a revision is
 /// missing, or a change is inconsistent with the key's previous state, the store is compacted up to
 /// that point.
 #[derive(Debug)]
@@ -114,7 +114,7 @@ impl Import {
         if revision > self.newest {
             self.commit();
             let contents = &mut self.store.contents;
-            // The history cannot have gaps, so missing revisions count as compacted.
+            // An imported history has no gaps, so missing revisions count as compacted.
             let gap_ends = if revision.prev() > self.newest {
                 revision.prev()
             } else {

@@ -140,7 +140,7 @@ impl StateMachine for Store {
     /// fails. The earlier history stays readable.
     fn cluster_restored(&mut self, start: Index) {
         let last = self.contents.revision();
-        let start = Revision(Index(last.0).skip_issued(start).0);
+        let start = Revision(Index(last.next().0).skip_issued(start).0);
         self.contents.skip(Gap { last, start });
         self.watches.reset(&self.contents);
     }

@@ -48,7 +48,7 @@ async fn force_new_cluster() -> EtcdCluster {
             .collect::<Vec<_>>(),
         [(member_id, "n1")]
     );
-    assert_eq!(cluster.put(1, "later".to_owned()).await, revision + 1);
+    assert!(cluster.put(1, "later".to_owned()).await > revision + 1000);
     cluster.flags.clear();
     cluster
 }

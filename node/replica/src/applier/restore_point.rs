@@ -21,7 +21,7 @@ pub(crate) struct RestorePoint {
     end: ChangePosition,
     /// The index after which the new log begins.
     start: Index,
-    /// The values of `last` and `start` in the earlier restores, oldest first.
+    /// The [gaps](Self::gaps) of the earlier restores, oldest first.
     earlier: Vec<(Index, Index)>,
     /// The clusters that have created the restored events of the outbox, oldest first. Each has
     /// the sequence number of its last event.
@@ -51,12 +51,13 @@ impl RestorePoint {
         is_at_end.then_some(ChangePosition::after_entry(self.start))
     }
 
-    /// Returns the last old index and the first new index of each restore so far.
+    /// Returns the last entry that was restored as a whole, and the start of the new log, for each
+    /// restore so far.
     fn gaps(&self) -> impl Iterator<Item = (Index, Index)> {
         self.earlier
             .iter()
             .copied()
-            .chain([(self.last, self.start)])
+            .chain([(self.end.index.prev(), self.start)])
     }
 
     /// Returns whether the snapshot of entry `index` holds the same state as a restored database
@@ -81,7 +82,8 @@ impl AnyApplier {
             .map_or(&[], |point| &point.event_origins)
     }
 
-    /// Returns whether a restore has discarded the entry `index` of an earlier cluster.
+    /// Returns whether a restore has discarded the entry `index` of an earlier cluster, or a part
+    /// of that entry.
     pub fn is_discarded(&self, index: Index) -> bool {
         let mut gaps = self.restore_point.iter().flat_map(|point| point.gaps());
         gaps.any(|(last, start)| last < index && index < start)
@@ -96,18 +98,23 @@ impl AnyApplier {
         let machine = &mut self.machine;
         let pending = catch_panic(|| machine.pending_events()).map_err(|cause| {
             Failure(format!(
-                "the restored outbox cannot be read: {cause}; start the program that wrote the state, and upgrade afterwards"
+                "the restored outbox cannot be read: {cause}; let `Outbox::pending` read the schema of the backup, and return no events if that has no outbox"
             ))
         })?;
         catch_panic(|| {
             machine.cluster_restored(start);
             Ok(())
         })?;
+        // A database may have been ahead of the recovered log.
+        let end = if end <= ChangePosition::after_entry(self.applied.prev()) {
+            ChangePosition::after_entry(self.applied)
+        } else {
+            end
+        };
         self.restore_point = Some(Box::new(RestorePoint {
             last: self.applied,
             commands_end: self.commands_end,
-            // A database may have been ahead of the recovered log.
-            end: end.max(self.commands_end),
+            end,
             start,
             earlier: self.restore_point.iter().flat_map(|it| it.gaps()).collect(),
             event_origins: origins_of(pending, self.event_origins(), self.restored_cluster),

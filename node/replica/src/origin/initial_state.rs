@@ -53,7 +53,7 @@ impl InitialState {
             }
         };
         Self {
-            index: self.index.skip_issued(start),
+            index: self.index.next().skip_issued(start),
             content: with_index(self.content),
             stored: with_index(self.stored),
         }

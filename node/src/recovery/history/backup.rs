@@ -83,7 +83,8 @@ impl BackupInfo {
         let holds_state = match until {
             Until::End => true,
             Until::Position(end) => end == position,
-            Until::Time(end) | Until::LogTime(end) => self.log_time < end && end <= self.taken_at,
+            // The backup does not record the wall time of its last entry.
+            Until::Time(end) | Until::LogTime(end) => self.log_time < end && end == self.taken_at,
         };
         if holds_state {
             return Ok(());

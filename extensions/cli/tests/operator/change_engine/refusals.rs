@@ -73,6 +73,8 @@ async fn change_engine_with_voter_behind_compaction_is_refused_everywhere() {
         count_to(node, 5).await;
         node.take_snapshot().await.unwrap();
     }
+    // Both nodes store this write, and so the compaction before it.
+    count_to(&first, 6).await;
     stop([first, second]).await;
     let expected = "node 3 are compacted";
     machines.assert_refused("1 2 3", "raft", expected).await;

@@ -34,6 +34,8 @@ impl<O: Clone> Bootstrap<O> {
     /// indexes for the same state.
     pub(super) fn has_state(&self, other: &InitialState) -> bool {
         let index = match self.restoration {
+            // The only voter has no digest, so it cannot prove that another cluster has its state.
+            Some(_) if self.initial().voters().len() == 1 => return false,
             Some(_) => self.state.index,
             None => other.index,
         };
