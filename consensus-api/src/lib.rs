@@ -94,6 +94,7 @@ pub mod health;
 pub mod internal;
 mod log;
 mod membership;
+mod outbox_macro;
 mod primitives;
 pub mod quorum;
 pub mod record;

@@ -36,11 +36,12 @@ pub struct Delivery<E> {
     /// The event's sequence number.
     pub sequence: u64,
     /// The ID of the cluster that has created the event, and the sequence number, as text. Every
-    /// delivery of the event has the same key, also after a restore, and no other event has this key.
+    /// delivery of the event has the same key, also after a restore, and no other event has this
+    /// key.
     pub idempotency_key: String,
-    /// A number that is higher for each new deliverer, also after a restore. A receiver that rejects
-    /// numbers below the highest number that it has seen is safe from a former deliverer that was
-    /// paused or cut off.
+    /// A number that is higher for each new deliverer, also after a restore. A receiver that
+    /// rejects numbers below the highest number that it has seen is safe from a former deliverer
+    /// that was paused or cut off.
     pub fencing_token: u64,
 }
 

@@ -104,8 +104,9 @@ pub fn engine_named(name: &str) -> Option<EngineKind> {
 ///
 /// # Errors
 /// [`OfflineError`] with the fault of the backup or of the directory. The files that were created
-/// are removed again. A backup that was [taken without a majority](crate::backup::BackupInfo::is_local)
-/// is refused. To accept it, pass its position to [`restore_until`].
+/// are removed again. A backup that was [taken without a
+/// majority](crate::backup::BackupInfo::is_local) is refused. To accept it, pass its position to
+/// [`restore_until`].
 pub async fn restore<S: StateMachine>(
     backup: OpenBackup,
     engine: EngineKind,

@@ -36,8 +36,8 @@ impl<C> From<ReplayError<C>> for ListError<C> {
     }
 }
 
-/// Prints a line with the position, the wall time and the decoded command for each command. A closed
-/// pipe, as with `head`, is not an error.
+/// Prints a line with the position, the wall time and the decoded command for each command. A
+/// closed pipe, as with `head`, is not an error.
 pub fn list_commands<S>(mut replay: Replay<S>) -> Result<(), Explanation>
 where
     S: StateMachine<Command: Debug>,

@@ -104,8 +104,8 @@ impl Generation {
 /// [`StateMachine::apply`](crate::StateMachine::apply).
 ///
 /// The context is equal on every replica, and is a state machine's only input besides the command.
-/// Derive timestamps and unique IDs from it. The pair of `index` and `offset` never repeats, because
-/// a restored cluster begins above the indexes of the old cluster. In partitions, the index
+/// Derive timestamps and unique IDs from it. The pair of `index` and `offset` never repeats,
+/// because a restored cluster begins above the indexes of the old cluster. In partitions, the index
 /// restarts when keys move to a new group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ApplyContext {

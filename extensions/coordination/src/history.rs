@@ -21,8 +21,8 @@ pub(crate) struct Gap {
 ///
 /// The store keeps the events of past revisions until they are compacted.
 ///
-/// Outside of gaps, every revision has events, so a vector can be indexed by revision. A map would take three times
-/// the memory.
+/// Outside of gaps, every revision has events, so a vector can be indexed by revision. A map would
+/// take three times the memory.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct History {
     /// The revision of `changes[0]`.

@@ -101,8 +101,8 @@ impl<S: StateMachine, D> Node<S, D> {
         self.entries_from(tail.index.next()).await
     }
 
-    /// Extends the `entries` after the entry `after`, so that an archiver that is behind needs fewer
-    /// round trips. Its next request reports a failure.
+    /// Extends the `entries` after the entry `after`, so that an archiver that is behind needs
+    /// fewer round trips. Its next request reports a failure.
     async fn read_further(&self, entries: &mut Vec<Entry>, after: Index) {
         let size = |entries: &[Entry]| entries.iter().map(Entry::record_len).sum::<usize>();
         let mut bytes = size(entries);

@@ -373,7 +373,8 @@ impl Store {
     }
 
     /// Returns an unused lease ID. The ID also depends on the revision, because log indexes
-    /// restart in a cluster that begins with an imported state, and the ID of an earlier lease must not be reused.
+    /// restart in a cluster that begins with an imported state, and the ID of an earlier lease must
+    /// not be reused.
     fn unused_lease_id(&self, at: ApplyContext) -> LeaseId {
         let parts = [
             at.index.0,

@@ -293,7 +293,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Advances the end of the archive by the files of a write, and returns the fault of that write.
+    /// Advances the end of the archive by the files of a write, and returns the fault of that
+    /// write.
     fn record(&mut self, written: Written) -> Result<(), String> {
         self.weight += written.weight;
         self.is_stalled = written.fault.is_some();

@@ -81,8 +81,8 @@ pub(crate) fn disk_full() -> Condition {
     )
 }
 
-/// Adds to `report` by how much log time is ahead of the wall clocks. A difference shrinks by only a
-/// tenth of the elapsed time, so a difference above the limit always lasts.
+/// Adds to `report` by how much log time is ahead of the wall clocks. A difference shrinks by only
+/// a tenth of the elapsed time, so a difference above the limit always lasts.
 pub(crate) fn add_log_time(report: &mut MemberReport, ahead_ms: Option<i64>, config: &NodeConfig) {
     report.log_time_ahead_ms = ahead_ms.unwrap_or(0);
     let difference = Duration::from_millis(report.log_time_ahead_ms.unsigned_abs());

@@ -63,7 +63,8 @@ pub struct MemberReport {
     /// The member's option [`manual_finalize`](crate::NodeConfig#structfield.manual_finalize).
     #[serde(skip)]
     pub manual_finalize: bool,
-    /// The milliseconds by which log time is ahead of the wall clocks, for the member's own metrics.
+    /// The milliseconds by which log time is ahead of the wall clocks, for the member's own
+    /// metrics.
     #[serde(skip)]
     pub(crate) log_time_ahead_ms: i64,
 }

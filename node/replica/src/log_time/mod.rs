@@ -22,8 +22,8 @@ use crate::message::peer_message::{ClockMessage, PeerMessage};
 
 /// Interval between polls of the voters' clocks, in heartbeats.
 const POLL_HEARTBEATS: u32 = 20;
-/// Time in heartbeats after which a voter of a leaderless engine proposes the clock records in place
-/// of a silent voter.
+/// Time in heartbeats after which a voter of a leaderless engine proposes the clock records in
+/// place of a silent voter.
 const SILENCE_HEARTBEATS: u32 = 2 * POLL_HEARTBEATS;
 /// Idle time in milliseconds before the leader writes the first time tick. Expired sessions are
 /// removed only when an entry is applied. The interval doubles with each tick, so no session is

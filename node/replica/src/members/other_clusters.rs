@@ -1,5 +1,5 @@
-//! [`OtherClusters`]: the peers that the transport lists, and that belong to another cluster of this
-//! name.
+//! [`OtherClusters`]: the peers that the transport lists, and that belong to another cluster of
+//! this name.
 //!
 //! Nodes that were each restored alone have no member in common, so their engines never exchange a
 //! message. Therefore a node also sends a handshake to each listed peer that is not a member.

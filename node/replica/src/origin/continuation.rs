@@ -3,10 +3,9 @@
 //! It is the hard state of the new log until the member stores the origin. A voter does that when
 //! the bootstrap ends.
 
-use quorate_consensus_api::{ClusterId, Index, wire};
+use quorate_consensus_api::{ClusterId, Index, LogTime, wire};
 use sha2::{Digest, Sha256};
 
-use crate::format::snapshot_header::SnapshotHeader;
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, truncated};
 
@@ -31,14 +30,14 @@ wire!(ClusterContinuation {
 });
 
 impl ClusterContinuation {
-    /// Returns the continuation of the cluster that wrote the snapshot of entry `last`. A cluster
-    /// has only one state at that index, so all its members get the same fingerprint.
-    pub fn of_snapshot(header: &SnapshotHeader, last: Index) -> Self {
-        let id = header.cluster_id();
+    /// Returns the continuation of the cluster `id` from its snapshot of entry `last`, whose log
+    /// time is `time`. A cluster has only one state at that index, so all its members get the same
+    /// fingerprint.
+    pub fn of_snapshot(id: Option<ClusterId>, last: Index, time: LogTime) -> Self {
         let fingerprint = truncated(
             Sha256::new_with_prefix(id.map_or_default(|id| id.0))
                 .chain_update(last.0.to_le_bytes())
-                .chain_update(header.time.0.to_le_bytes()),
+                .chain_update(time.0.to_le_bytes()),
         );
         Self {
             id: id.unwrap_or(ClusterId(fingerprint)),

@@ -3,10 +3,11 @@
 //! The old cluster may have issued any number of indexes after the restored state. So the new log
 //! does not continue the old indexes, but begins at the time of the restore in microseconds. No
 //! cluster commits an entry in each microsecond, so that index is above the indexes of the old
-//! cluster and of every earlier restore, if the clock is right. It stays below 2^53 until the year 2255, so JSON keeps it.
+//! cluster and of every earlier restore, if the clock is right. It stays below 2^53 until the year
+//! 2255, so JSON keeps it.
 //!
-//! Each initial member stores the time of its own restore as the hard state of its log. The bootstrap selects the
-//! highest, and each member saves its state at that index before it votes.
+//! Each initial member stores the time of its own restore as the hard state of its log. The
+//! bootstrap selects the highest, and each member saves its state at that index before it votes.
 
 use quorate_consensus_api::{ChangePosition, Index, LogTime, wire};
 

@@ -24,7 +24,8 @@ pub struct ArchiveSurvey {
     /// The descriptions of the first 100 damaged or missing files. A gap is no fault.
     pub faults: Vec<String>,
     /// The descriptions of the first 100 files that are missing among the newest files of an
-    /// archiver that was running. A copy that is made meanwhile may lack them, so they are no faults.
+    /// archiver that was running. A copy that is made meanwhile may lack them, so they are no
+    /// faults.
     pub missing_newest: Vec<String>,
 }
 

@@ -51,8 +51,8 @@ pub struct ArchiveEnd {
     pub tail: ArchiveTail,
     /// The weight of those entries: their size in bytes, with at least 4 KiB for each file.
     pub weight: u64,
-    /// The stored head, or an empty head if that is missing or damaged. It has the wall times of all
-    /// entries.
+    /// The stored head, or an empty head if that is missing or damaged. It has the wall times of
+    /// all entries.
     pub head: ArchiveHead,
 }
 
@@ -165,8 +165,8 @@ impl ArchiveWriter {
         Ok(weight)
     }
 
-    /// Fails if `file` would take the space for a second base of `state_bytes`. An archive cannot be
-    /// pruned without a second base.
+    /// Fails if `file` would take the space for a second base of `state_bytes`. An archive cannot
+    /// be pruned without a second base.
     pub fn check_room_for_base(&self, file: &EntryFile, state_bytes: u64) -> Result<(), String> {
         let claim = |bytes| Claim::new(&self.root, bytes, Purpose::Copy).map(drop);
         let Err(error) = claim(state_bytes.saturating_add(file.bytes())) else {
@@ -189,8 +189,9 @@ impl ArchiveWriter {
         })
     }
 
-    /// Creates the staged base, whose state has `state_bytes`. It may use most of the disk's reserve
-    /// if the only base is older than the wall time `cutoff`, because it then frees that base.
+    /// Creates the staged base, whose state has `state_bytes`. It may use most of the disk's
+    /// reserve if the only base is older than the wall time `cutoff`, because it then frees that
+    /// base.
     pub fn stage_base(&self, state_bytes: u64, cutoff: LogTime) -> Result<StagedBase, String> {
         self.check_in_place()?;
         let purpose = match self.only_base()? {

@@ -81,7 +81,11 @@ fn copy<Old: Engine, New: Engine>(
         node,
         engine: New::NAME,
         membership,
-        continuation: Some(ClusterContinuation::of_snapshot(&header, index)),
+        continuation: Some(ClusterContinuation::of_snapshot(
+            header.cluster_id(),
+            index,
+            header.time,
+        )),
     };
     let end = SourceEnd {
         position: ChangePosition::after_entry(index),

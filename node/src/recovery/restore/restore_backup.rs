@@ -18,8 +18,8 @@ use crate::worker::block_on::run_on_thread;
 /// state of the backup.
 ///
 /// The new cluster may run another engine than the old cluster. The client sessions and log time
-/// carry over, and the log begins above every index of the old cluster. The old members and their addresses do not carry over, so the old cluster may
-/// keep running.
+/// carry over, and the log begins above every index of the old cluster. The old members and their
+/// addresses do not carry over, so the old cluster may keep running.
 ///
 /// The log is marked as incomplete until the whole backup has been read and verified, and `machine`
 /// has restored it. After a failure, or if the future is dropped, no node starts on the log until

@@ -54,6 +54,24 @@ async fn apply_remedy(sources: &Sources, [first, second]: [Node<Jobs>; 2], netwo
 }
 
 #[tokio::test]
+async fn restored_node_that_is_added_to_running_cluster_stays_apart() {
+    let sources = restore_each_alone().await;
+    let network = TcpNetwork::new([1, 2]);
+    let first = join(&sources, "new-1", 1, &network);
+    let address = network.address(2).to_string();
+    eventually("a learner", async || first.add_learner(2, &address).await).await;
+    // Nothing proves that both restores have the same state.
+    let second = join(&sources, "new-2", 2, &network);
+    wait_for_mismatch(&second, true).await;
+    assert_eq!(second.cluster_id(), None);
+    stop([second]).await;
+    let second = join(&sources, "empty", 2, &network);
+    eventually("the state", async || second.status().applied.0 > 0).await;
+    assert_eq!(numbers(&second).await, NUMBERS);
+    stop([first, second]).await;
+}
+
+#[tokio::test]
 async fn restored_node_that_meets_running_cluster_does_not_bootstrap() {
     let sources = restore_each_alone().await;
     let network = TcpNetwork::new([1, 2]);
