@@ -1,8 +1,8 @@
 //! [`declare_outbox!`](crate::declare_outbox): connects a state machine with its outbox.
 
-/// Tells the node that the state machine implements [`Outbox`](crate::Outbox). Write it inside the implementation
-/// of `StateMachine` or of `DiskStateMachine`. [`snapshot_with_serde!`](crate::snapshot_with_serde)
-/// includes it.
+/// Tells the node that the state machine implements [`Outbox`](crate::Outbox). Write it inside the
+/// implementation of `StateMachine` or of `DiskStateMachine`.
+/// [`snapshot_with_serde!`](crate::snapshot_with_serde) includes it.
 ///
 /// A restored cluster then finds the events of its backup before it applies any command, and
 /// delivers them with their old idempotency keys. `Node::deliver_outbox` does not compile without

@@ -1,7 +1,13 @@
 //! Finds a log that is not in its usual place in a data directory.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use quorate_consensus_api::StorageError;
+
+use crate::format::identity;
+use crate::format::stop_file::SUBDIRECTORY;
+use crate::restore_mark;
 
 /// The file in a data directory that holds the absolute path of the log, if that is elsewhere.
 pub const LOG_LOCATION: &str = "wal-dir";
@@ -21,11 +27,49 @@ pub(crate) fn candidates(data: &Path) -> Vec<PathBuf> {
     paths
 }
 
+/// Fails if the data directory of the new log `directory` already has a log in its other usual
+/// place, as after a restore with the wrong layout. The node would bootstrap an empty cluster.
+pub(crate) fn check_no_log_beside(directory: &Path) -> Result<(), StorageError> {
+    let data = directory
+        .parent()
+        .filter(|_| directory.ends_with(SUBDIRECTORY));
+    let places = data
+        .map(Path::to_owned)
+        .into_iter()
+        .chain([directory.join(SUBDIRECTORY)]);
+    let holds_log = |place: &PathBuf| {
+        let names = [identity::FILE, restore_mark::FILE];
+        names.iter().any(|name| place.join(name).is_file())
+    };
+    let Some(found) = places.into_iter().find(holds_log) else {
+        return Ok(());
+    };
+    let problem = format!(
+        "the log is in {}, but this program keeps it here; correct the directory, or restore again with the program's own command",
+        found.display()
+    );
+    Err(StorageError::io("cannot create a log in", directory)(
+        io::Error::other(problem),
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::StoppedLog;
-    use crate::format::identity;
+
+    #[test]
+    fn new_log_beside_log_of_other_layout_is_refused() {
+        for (existing, new, is_refused) in
+            [("", "log", true), ("log", "", true), ("", "other", false)]
+        {
+            let root = tempfile::tempdir().unwrap();
+            fs::create_dir_all(root.path().join(existing)).unwrap();
+            fs::write(root.path().join(existing).join(identity::FILE), "").unwrap();
+            let checked = check_no_log_beside(&root.path().join(new));
+            assert_eq!(checked.is_err(), is_refused, "{existing:?}, {new:?}");
+        }
+    }
 
     #[test]
     fn locate_follows_record_and_prefers_log_within_copy() {

@@ -109,7 +109,7 @@ pub(crate) fn done_text(
     };
     printable_lines(&format!(
         "Done: {directory} holds the log of node {} of cluster {name}, with every entry up to {last}.{others}\n{}\n\
-         `{} status` must then show a log up to entry {last} or later. If it shows less, the service has opened another directory.",
+         `{} status` must then show a log up to an entry of at least 16 digits. If it shows less, the service has opened another directory.",
         member.node,
         member.next_steps(engine, &start, &join),
         program_name()

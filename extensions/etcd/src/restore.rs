@@ -10,6 +10,7 @@ use quorate::admin::EngineKind;
 use quorate::backup::{BackupInfo, OpenBackup, write_backup};
 use quorate::internal::{Destination, RestoreSource, ServiceSignature, byte_size};
 use quorate::offline::{NewMember, Until, replay};
+use quorate::storage::StoppedLog;
 use quorate::{MultiPaxos, Paxos, Raft};
 use quorate_consensus_api::ClusterName;
 use quorate_etcd::{
@@ -97,6 +98,12 @@ impl Restore<'_> {
                     self.check_majority()?;
                 }
             },
+            Some(_) if !self.file.is_dir() && self.convert().is_ok() => {
+                return Err(Explanation::new(
+                    self.snapshot_error(&"a snapshot has only one state"),
+                )
+                .with_remedy("leave out --until, or restore from an archive"));
+            }
             until => self.convert_past_state(until.unwrap_or_default())?,
         }
         let origin = self.origin().await?;
@@ -156,6 +163,15 @@ impl Restore<'_> {
         let loss = source.loss(Some(until), Some(&ServiceSignature::of::<State>()))?;
         drop(source);
         let end = loss.from;
+        let is_of_member = StoppedLog::locate(self.file).is_some();
+        if until == Until::End && is_of_member && !self.flags.accepts_missing_writes {
+            let cause = "other members may hold acknowledged writes that this member lacks";
+            return Err(
+                Explanation::new(self.snapshot_error(&cause)).with_remedy(format!(
+                    "choose the member with the longest log, and accept its end with --until {end}"
+                )),
+            );
+        }
         println!("{loss}\nGive --until {end} for the other members.");
         let replay = replay(self.file).from(end).until(end);
         let replay = replay.open(State::default())?;

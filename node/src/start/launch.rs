@@ -180,6 +180,7 @@ pub(super) fn launch<E: Engine>(
     reconciliation.run(&mut replica, &applier)?;
     replica.continue_lineage(group_setup.as_ref().and_then(|setup| setup.lineage));
     replica.set_snapshot_bytes(snapshot_bytes);
+    replica.start_restored_log(clock.wall());
     // A restored node that lists peers must ask them before it bootstraps alone.
     replica.connections_changed(clock.now(), &transport.peers());
     replica.attach_erased(&mut applier, snapshots.is_available())?;

@@ -17,7 +17,7 @@ use crate::reader;
 use crate::recovery::read_buffer::ReadBuffer;
 use crate::recovery::{self, RecoveredLog};
 use crate::write::writer;
-use crate::{replacement, snapshots};
+use crate::{location, replacement, snapshots};
 
 /// A log that passed validation, or was newly created.
 pub(crate) struct Validated {
@@ -178,6 +178,9 @@ fn recover_or_create(
     let (store, is_substitute) = if exists(directory)? {
         identity::check(directory, identity)?
     } else {
+        if directory.is_real() {
+            location::check_no_log_beside(directory.path())?;
+        }
         create(directory, identity, false)?
     };
     copy_guard::check(directory, store, config.accepts_copies())?;

@@ -109,6 +109,12 @@ async fn issue_nothing_again<E: Engine, S: State>(state: impl Fn(&Site, u64) -> 
     let issued = emit(&nodes[0], 12).await;
     stop(nodes).await;
 
+    // These restores come first, but their clusters start last.
+    let prepared = [
+        restore::<E>("alone", &[1], &backup).await,
+        restore::<E>("pair", &[1, 2], &backup).await,
+    ];
+
     // The new event precedes the deliverer, and has the sequence number of the lost event.
     let site = restore::<E>("second", &[1, 2, 3], &backup).await;
     let nodes = start::<E, _>(&site, &state).await;
@@ -140,10 +146,14 @@ async fn issue_nothing_again<E: Engine, S: State>(state: impl Fn(&Site, u64) -> 
     stop(nodes).await;
 
     // The second cluster is lost too. Either backup leads beyond its numbers.
-    let site = restore::<E>("third", &[1], &backup).await;
-    let nodes = start::<E, _>(&site, &state).await;
-    assert!(emit(&nodes[0], 30).await > issued);
-    stop(nodes).await;
+    let mut highest = issued;
+    for site in prepared {
+        let nodes = start::<E, _>(&site, &state).await;
+        let index = emit(&nodes[0], 30).await;
+        assert!(index > highest, "{index} after {highest}");
+        highest = index;
+        stop(nodes).await;
+    }
     let site = restore::<E>("fourth", &[1], &second_backup).await;
     let nodes = start::<E, _>(&site, &state).await;
     assert!(emit(&nodes[0], 40).await > issued);

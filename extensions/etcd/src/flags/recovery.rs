@@ -44,7 +44,8 @@ impl RecoveryFlags {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct RestoreFlags {
     pub skips_hash_check: bool,
-    /// Whether a snapshot that was saved without a majority is restored.
+    /// Whether a snapshot that was saved without a majority, or the end of a member's log, is
+    /// restored.
     pub accepts_missing_writes: bool,
     /// The point in an archive or in a stopped member's log before which the restore ends.
     pub until: Option<Until>,

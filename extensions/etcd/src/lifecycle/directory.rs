@@ -81,6 +81,12 @@ impl DataDirectory {
                 path_word(&path.join("member/snap/db"))
             )));
         }
+        if StoppedLog::locate(path).as_deref() == Some(path) {
+            return Err(Explanation::new(format!(
+                "{shown} holds a log that another program has restored"
+            ))
+            .with_remedy("empty the directory, and restore with `quorate-etcd restore`"));
+        }
         if path.join(RESTORING).exists() {
             return Err(
                 Explanation::new(format!("a restore into {shown} was interrupted"))
@@ -288,6 +294,8 @@ mod tests {
         mark.remove().unwrap();
         fs::write(root.path().join(RESTORING), "").unwrap();
         assert!(refusal().cause.contains("was interrupted"));
+        fs::write(root.path().join("IDENTITY"), "").unwrap();
+        assert!(refusal().cause.contains("another program has restored"));
     }
 
     #[cfg(target_os = "linux")]

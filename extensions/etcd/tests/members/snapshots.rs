@@ -231,7 +231,7 @@ async fn restore_from_any_source_prints_size_and_warns_beyond_quota() {
             (1, "--quota-backend-bytes=600000", true),
             (2, "--quota-backend-bytes=6000000", false),
         ] {
-            new.flags = vec![quota];
+            new.flags = vec![quota, "--accept-missing-writes"];
             let [out, warnings] = new.restore_output(id, &source);
             // The large value alone has 684 KiB.
             let kibibytes = out

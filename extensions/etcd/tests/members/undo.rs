@@ -152,9 +152,14 @@ async fn slips_of_restore_are_refused_and_lose_nothing() {
     let source = old.data(1);
     let mut new = EtcdCluster::new("raft");
 
+    let refused = new.restore(1, &source).unwrap_err();
+    assert!(refused.contains("accept its end with --until"), "{refused}");
+
     // The restore of each member lacks the flags that its start has.
     let mut alone = Command::new(PROGRAM);
-    alone.arg("restore").arg(&source);
+    alone
+        .args(["restore", "--accept-missing-writes"])
+        .arg(&source);
     output_of(alone.arg("--data-dir").arg(new.data(1))).unwrap();
     new.spawn_until_logged(1, "new", "was restored for a cluster of 1");
     new.kill_all();
@@ -166,9 +171,10 @@ async fn slips_of_restore_are_refused_and_lose_nothing() {
     new.flags = vec![format!("--wal-dir={}", source.display()).leak()];
     let refused = new.restore(1, &source).unwrap_err();
     assert!(refused.contains("is not empty"), "{refused}");
-    new.flags.clear();
     for id in 1..=3 {
+        new.flags = vec!["--accept-missing-writes"];
         new.restore(id, &source).unwrap();
+        new.flags.clear();
         new.spawn(id, "new");
     }
     assert!(new.value(1, "kept".to_owned()).await.is_some());
@@ -182,7 +188,9 @@ async fn members_restored_alone_that_join_are_refused_or_reported() {
     let mut new = EtcdCluster::new("raft");
     for id in [1, 2] {
         let mut alone = Command::new(PROGRAM);
-        alone.arg("restore").arg(old.data(1));
+        alone
+            .args(["restore", "--accept-missing-writes"])
+            .arg(old.data(1));
         output_of(alone.arg("--data-dir").arg(new.data(id))).unwrap();
     }
     new.start_member(1, "existing").await;
@@ -206,7 +214,7 @@ async fn commands_find_log_of_wal_directory() {
     let restore = |source: &Path, data: &Path, wal: &Path| {
         let mut command = Command::new(PROGRAM);
         command
-            .arg("restore")
+            .args(["restore", "--accept-missing-writes"])
             .arg(source)
             .arg("--data-dir")
             .arg(data);

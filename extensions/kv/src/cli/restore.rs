@@ -10,7 +10,7 @@ use quorate::internal::{
     Destination, RestoreSource, ServiceSignature, check_initial_member, check_new_name,
     commands_of_others, path_word, shell_word,
 };
-use quorate::offline::{NewMember, Until};
+use quorate::offline::{NewMember, Until, engine_named};
 use quorate_program::{Explanation, node_id};
 use tokio::fs::File;
 
@@ -45,25 +45,24 @@ pub(crate) struct Restore {
     /// added later.
     #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = node_id)]
     pub initial_members: Vec<u64>,
-    /// The engine of the new cluster.
-    #[arg(long, value_enum, ignore_case = true, default_value_t)]
-    pub engine: EngineChoice,
+    /// The engine of the new cluster. By default the engine of the backup.
+    #[arg(long, value_enum, ignore_case = true)]
+    pub engine: Option<EngineChoice>,
 }
 
 /// Creates the new member's log from the backup. An error names the fault of the backup or the
 /// directory, and the remedy.
 pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
-    let engine = match options.engine {
-        #[cfg(feature = "raft")]
-        EngineChoice::Raft => EngineKind::of::<quorate::Raft>(),
-        #[cfg(feature = "multi-paxos")]
-        EngineChoice::MultiPaxos => EngineKind::of::<quorate::MultiPaxos>(),
-        #[cfg(feature = "paxos")]
-        EngineChoice::Paxos => EngineKind::of::<quorate::Paxos>(),
-    };
     let destination = Destination::begin(&options.into, None)?;
     let mut source = open(&options.backup).await?;
     source.check_cluster(&options.cluster)?;
+    let name = options
+        .engine
+        .map_or(&*source.info().engine, |engine| engine.name().0);
+    let engine = engine_named(name).ok_or_else(|| {
+        Explanation::new(format!("this program lacks the engine {name}"))
+            .with_remedy("choose another with --engine")
+    })?;
     let members = options.initial_members.iter().copied().map(NodeId);
     let member = NewMember::new(
         &options.new_cluster,

@@ -27,6 +27,7 @@
 //!  8 bytes   ff "resume" 01
 //!  u64, u32  the first position that has not taken effect
 //!  u64       the lowest index at which the new log may begin
+//!  u8        1 once the node has started, else 0
 //! ```
 //!
 //! While any of these logs is being written, its hard state is the 8 bytes ff "create" 01.
@@ -141,7 +142,9 @@ pub(crate) fn is_rolled_back(state: &[u8]) -> bool {
 
 /// Returns whether `state` is as an engine wrote it, without any part of the node.
 pub(crate) fn is_from_engine(state: &[u8]) -> bool {
-    !state.starts_with(ORIGIN_PREFIX) && !is_rolled_back(state)
+    !state.starts_with(ORIGIN_PREFIX)
+        && !state.starts_with(RESTORATION_PREFIX)
+        && !is_rolled_back(state)
 }
 
 #[cfg(test)]
@@ -178,6 +181,7 @@ mod tests {
             &5_u64.to_le_bytes(),
             &1_u32.to_le_bytes(),
             &2000_u64.to_le_bytes(),
+            &[0],
         ];
         assert_eq!(state, fields.concat());
         assert_eq!(restoration(&state), Some(written));

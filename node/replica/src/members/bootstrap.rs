@@ -25,7 +25,7 @@ use std::time::Duration;
 use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{
     Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId,
-    Time,
+    Time, WriteSeq,
 };
 use quorate_mutation::mutated;
 use quorate_text::program_name;
@@ -56,6 +56,8 @@ pub(crate) struct Bootstrap<O> {
     pub(crate) continuation: Option<ClusterContinuation>,
     /// Set if a restore or a recovery has created this log.
     pub(super) restoration: Option<Restoration>,
+    /// The write of `restoration`, until it is durable.
+    pub(super) restoration_write: Option<WriteSeq>,
     /// The other initial members that have responded to this store.
     responded: BTreeMap<NodeId, Response>,
     /// Whether all other initial members have responded with the same state.
@@ -134,6 +136,7 @@ impl<O: Clone> Bootstrap<O> {
             lineage: None,
             continuation: None,
             restoration,
+            restoration_write: None,
             responded: BTreeMap::new(),
             is_ready: false,
             saving: None,
@@ -191,7 +194,7 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     /// Returns the initial membership, which may lack store IDs.
-    fn initial(&self) -> Membership {
+    pub(super) fn initial(&self) -> Membership {
         self.summary
             .snapshot
             .as_ref()
@@ -336,7 +339,9 @@ impl<O: Clone> Members<O> {
             self.stores.clear_substitute();
         }
         let is_substitute = self.stores.is_substitute();
-        let initial = if mismatched.is_empty() && !is_substitute {
+        // A restart must not change a proposal on which a peer has decided.
+        let is_durable = bootstrap.restoration_write.is_none();
+        let initial = if mismatched.is_empty() && !is_substitute && is_durable {
             bootstrap.complete(cx.identity.store)
         } else {
             None

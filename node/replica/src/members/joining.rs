@@ -1,8 +1,9 @@
 //! The steps by which a node bootstraps or joins a cluster, and establishes its initial state and
 //! its origin.
 
+use bytes::Bytes;
 use quorate_consensus_api::internal::Lineage;
-use quorate_consensus_api::{Engine, Index, Membership, NodeId, Role, StoreId};
+use quorate_consensus_api::{Engine, Index, LogTime, Membership, NodeId, Role, StoreId, WriteSeq};
 
 use crate::context::Context;
 use crate::log_field::log_field;
@@ -40,6 +41,21 @@ impl<O: Clone> WatchedMembers<O> {
                 bootstrap.state = bootstrap.state.moved_to(restoration.start);
             }
         }
+    }
+
+    /// Records the time `wall` of the first start of a restored log. Returns the hard state that
+    /// must be durable before this node is ready. The only voter needs none.
+    pub(crate) fn start_restored_log(&mut self, wall: LogTime) -> Option<Bytes> {
+        let bootstrap = self.bootstrap.as_mut()?;
+        let restoration = bootstrap.restoration.filter(|it| !it.is_started)?;
+        let restoration = bootstrap.restoration.insert(restoration.started_at(wall));
+        let hard_state = restoration.hard_state();
+        (bootstrap.initial().voters().len() > 1).then_some(hard_state)
+    }
+
+    /// Returns the write that the bootstrap waits for, if there is a bootstrap.
+    pub(crate) fn restoration_write(&mut self) -> Option<&mut Option<WriteSeq>> {
+        Some(&mut self.bootstrap.as_mut()?.restoration_write)
     }
 
     /// Returns the restoration of this log, during its bootstrap.

@@ -2,8 +2,8 @@
 //! and the other parts.
 
 use quorate_consensus_api::{
-    ClusterId, Engine, Event, Generation, Index, Membership, NodeId, PeerConnection, ProposalId,
-    StoreId, Time,
+    ClusterId, Engine, Event, Generation, Index, LogTime, Membership, NodeId, Op, PeerConnection,
+    ProposalId, StoreId, Time,
 };
 
 use crate::cluster_version::ClusterVersion;
@@ -20,9 +20,25 @@ use crate::origin::Origin;
 use crate::replica::Replica;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
+    /// Makes a restored log begin after the time `wall` of its first start. Call it before
+    /// [`attach`](Self::attach).
+    pub fn start_restored_log(&mut self, wall: LogTime) {
+        let Some(hard_state) = self.members.start_restored_log(wall) else {
+            return;
+        };
+        self.effects.write(Op::HardState(hard_state));
+        self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+        if let Some(write) = self.members.restoration_write() {
+            *write = Some(self.log.writes.last_queued());
+        }
+    }
+
     /// Continues the bootstrap, if one is in progress.
     #[cold]
     pub(super) fn continue_bootstrap(&mut self) {
+        if let Some(write) = self.members.restoration_write() {
+            write.take_if(|seq| self.log.writes.is_durable(*seq));
+        }
         match self
             .members
             .next_bootstrap_step(self.apply.snapshot(), &mut self.cx)
