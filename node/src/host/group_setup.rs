@@ -4,7 +4,7 @@ use std::any::TypeId;
 use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::internal::Lineage;
-use quorate_consensus_api::{ClusterName, Membership};
+use quorate_consensus_api::{ClusterName, GroupId, Membership};
 use quorate_lock::lock;
 use quorate_replica::NodeConfig;
 use quorate_serde_check::PayloadSchema;
@@ -32,6 +32,10 @@ pub(crate) struct GroupSetup {
 }
 
 impl GroupSetup {
+    pub(crate) fn group(&self) -> GroupId {
+        self.registration.transport.group
+    }
+
     /// Returns whether the host's storage replaces a damaged storage. See
     /// [`RecoveredGroups::is_substitute`](quorate_consensus_api::RecoveredGroups::is_substitute).
     pub(crate) fn is_substitute(&self) -> bool {

@@ -167,7 +167,7 @@ fn new_latencies(
     config: &NodeConfig,
     clock: &Arc<dyn Clock>,
 ) -> Arc<Latencies> {
-    let group = group_setup.map(|setup| setup.registration.transport.group);
+    let group = group_setup.map(GroupSetup::group);
     let line_limit = group_setup.map_or_else(Arc::default, |setup| setup.slow_lines.clone());
     Arc::new(Latencies::new(
         identity,

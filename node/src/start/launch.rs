@@ -121,9 +121,7 @@ pub(super) fn launch<E: Engine>(
         check_cluster(cluster, node, &members, joins, group_setup.as_ref())?;
     let mut identity = new_identity(cluster, node, E::NAME, group_setup.as_ref())?;
     let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
-    let group = group_setup
-        .as_ref()
-        .map(|group_setup| group_setup.registration.transport.group.0);
+    let group = group_setup.as_ref().map(|setup| setup.group().0);
     let _guard = node_span(&identity, group).entered();
     let recovered = attach_log(
         &mut storage,

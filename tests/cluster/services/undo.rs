@@ -154,7 +154,7 @@ pub(crate) async fn undo_within_moving_history_needs_few_snapshots<E: Engine>() 
             clock.set_ahead_ms(round * 3_600_000);
             let builder = setup.builder(1, State::default());
             let node = builder.clock(clock.clone()).start().unwrap();
-            states.push(add(&node, round as u64).await);
+            states.push(add(&node, round.cast_unsigned()).await);
             node.propose_noop(vec![0; 4 << 10].into()).await.unwrap();
             node.take_snapshot().await.unwrap();
             if round == 8 {
