@@ -105,8 +105,8 @@ impl Generation {
 ///
 /// The context is equal on every replica, and is a state machine's only input besides the command.
 /// Derive timestamps and unique IDs from it. The pair of `index` and `offset` never repeats,
-/// because a restored cluster begins above the indexes of the old cluster. In partitions, the index
-/// restarts when keys move to a new group.
+/// because a restored cluster begins above the indexes of the old cluster. In partitions, that
+/// holds for each key: different partitions may have the same index.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ApplyContext {
     /// The index of the entry that holds the command.

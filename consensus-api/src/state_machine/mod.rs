@@ -287,9 +287,9 @@ pub trait StateMachine: Send + 'static {
     /// leave the service, raise the counter with [`Index::skip_issued`]. IDs from [`ApplyContext`]
     /// need no such step. A state machine that contains another must pass the call on.
     ///
-    /// Each initial member calls this method before the first command. A state that persists
-    /// itself may get a call with the same `start` again after a crash, and must then change
-    /// nothing. States on disk and partitions get no call.
+    /// Each initial member calls this method before the first command. After a crash, a state that
+    /// persists itself may get a second call, with the same or a higher `start` and with no command
+    /// in between. States on disk and partitions get no call.
     fn cluster_restored(&mut self, start: Index) {
         let _ = start;
     }

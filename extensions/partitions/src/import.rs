@@ -35,6 +35,7 @@ const OPENED: Progress = Progress::Import(ImportStage::Opened);
 pub(crate) async fn check_format(router: &Router, format: ImageFormat) -> Result<u32, Error> {
     check_storage(router, format)?;
     let attempt = |map: Arc<Map>| async move {
+        check_hosts(router)?;
         let first = map.partitions().first();
         let first = first.ok_or_else(|| Error::unavailable("the map has no partitions yet"))?;
         let group = group_of(&map, &first.span)?;
@@ -56,6 +57,16 @@ pub(crate) async fn check_format(router: &Router, format: ImageFormat) -> Result
         Ok(version)
     };
     router.retry(RetrySafety::Idempotent, attempt).await
+}
+
+/// Fails until all hosts can skip the indexes of the old cluster.
+fn check_hosts(router: &Router) -> Result<(), Error> {
+    if router.context.latest.can_skip_indexes() {
+        return Ok(());
+    }
+    Err(Error::unavailable(
+        "a restore needs quorate 0.1.4 or later on every host; start or upgrade all hosts",
+    ))
 }
 
 /// Fails unless the backup and this host both keep their partitions on disk, or both in memory.
@@ -149,6 +160,12 @@ pub(crate) async fn load(router: &Router, id: u64, image: &Image) -> Result<(), 
 /// Makes the partition serve the loaded image. Returns false if the partition serves without this
 /// import: the import was aborted, or the partition is the upper half of a later split.
 pub(crate) async fn open(router: &Router, id: u64, span: &Span) -> Result<bool, Error> {
+    let skip = |map: Arc<Map>| async move {
+        check_hosts(router)?;
+        let group = group_of(&map, span)?;
+        router.send_step(group, &ShardStep::SkipIndexes).await
+    };
+    router.retry(RetrySafety::Idempotent, skip).await?;
     Ok(send(router, id, span, ImportStep::Open).await? == OPENED)
 }
 

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::layout::Layout;
-use crate::map::machine::{LatestMap, MapMachine, RECOVERY_VERSION, VERSION};
+use crate::map::machine::{LINEAGE_VERSION, LatestMap, MapMachine, RECOVERY_VERSION, VERSION};
 use crate::map::zones::Zones;
 use crate::map_group::MAP_GROUP;
 use crate::rpc::identity::IdentityCheck;
@@ -107,13 +107,12 @@ impl MapManager {
             (None, Some(layout)) if generation == 0 => layout.map_voters().to_vec(),
             (None, _) => Vec::new(),
         };
-        // The only voter agrees on its version at once, and its frames then have a lineage. Unless
-        // all hosts are known to have that lineage, they could drop those frames.
-        let may_lack_lineage = first_map.is_some() && self.identity.required().is_none();
-        let version = if may_lack_lineage {
-            RECOVERY_VERSION
-        } else {
-            VERSION
+        // The only voter agrees on its version at once, so all hosts must be known to support that
+        // version. A host without the lineage, for example, could drop the frames that have one.
+        let version = match (&first_map, self.identity.required()) {
+            (None, _) => VERSION,
+            (Some(_), None) => RECOVERY_VERSION,
+            (Some(_), Some(_)) => self.latest.version().max(LINEAGE_VERSION),
         };
         let lineage = self.identity.lineage().filter(|_| first_map.is_some());
         let machine = MapMachine::new(

@@ -81,7 +81,7 @@ impl DataDirectory {
                 path_word(&path.join("member/snap/db"))
             )));
         }
-        if StoppedLog::locate(path).as_deref() == Some(path) {
+        if StoppedLog::open(path).is_ok() {
             return Err(Explanation::new(format!(
                 "{shown} holds a log that another program has restored"
             ))

@@ -17,8 +17,10 @@ use crate::map::change::Change;
 /// The version of the map's state machine that has the steps of a recovery. Every host is a member of
 /// group 0, so an agreed version holds for the whole cluster.
 pub(crate) const RECOVERY_VERSION: u32 = 1;
-/// The version of this program. From this version on, all frames between hosts have a lineage.
-pub(crate) const VERSION: u32 = 2;
+/// The version from which all frames between hosts have a lineage.
+pub(crate) const LINEAGE_VERSION: u32 = 2;
+/// The version of this program. From this version on, a group skips indexes when it receives keys.
+pub(crate) const VERSION: u32 = 3;
 
 /// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an
 /// order that a simulation cannot reproduce.
@@ -60,9 +62,15 @@ impl LatestMap {
         self.version() >= RECOVERY_VERSION
     }
 
-    /// Returns true once all hosts have agreed on [`VERSION`]. From then on, each frame between
-    /// hosts names the lineage of its cluster, and a split can be abandoned.
+    /// Returns true once all hosts have agreed on [`LINEAGE_VERSION`]. From then on, each frame
+    /// between hosts names the lineage of its cluster, and a split can be abandoned.
     pub(crate) fn has_lineages(&self) -> bool {
+        self.version() >= LINEAGE_VERSION
+    }
+
+    /// Returns true once all hosts have agreed on [`VERSION`], and so can apply the step
+    /// `SkipIndexes`.
+    pub(crate) fn can_skip_indexes(&self) -> bool {
         self.version() >= VERSION
     }
 

@@ -249,10 +249,11 @@ impl Transfer<'_> {
         let source = self.source;
         let span = self.span.clone();
         let chunk_bytes = self.chunk_bytes();
-        let contents = self
+        let (contents, has_skipped) = self
             .replica
             .read_at(LOCAL, move |shard| {
-                shard.contents(source, &span, chunk_bytes)
+                let contents = shard.contents(source, &span, chunk_bytes);
+                (contents, shard.has_skipped_indexes())
             })
             .await?;
         let Contents {
@@ -260,6 +261,12 @@ impl Transfer<'_> {
             responses,
             snapshot,
         } = contents.map_err(|failure| self.unreadable(&failure))?;
+        // This host's map log may lack the agreement that the old group has already used.
+        if has_skipped || self.router.context.latest.can_skip_indexes() {
+            self.router
+                .send_step(self.new_group, &ShardStep::SkipIndexes)
+                .await?;
+        }
         if let Some(responses) = responses {
             let chunks = divide(&responses, chunk_bytes);
             let manifest = Manifest::of(self.span.clone(), 0, &chunks);

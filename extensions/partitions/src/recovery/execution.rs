@@ -251,6 +251,11 @@ impl Recovery<'_> {
                 .await?;
             }
             None if self.plan.gives_up(span) => {
+                if context.latest.can_skip_indexes() {
+                    self.router
+                        .send_step(*group, &ShardStep::SkipIndexes)
+                        .await?;
+                }
                 _ = self
                     .router
                     .send_step(*group, &ShardStep::Open(span.clone()))

@@ -19,7 +19,7 @@ use crate::shard::usage::Usage;
 
 /// The mutable parts of a shard while a command is applied.
 pub(super) struct Applying<'a, S: Partition> {
-    /// The log index and the log time of the command.
+    /// The context of the command. [`apply`](Self::apply) adds the skipped indexes to it.
     pub(super) at: ApplyContext,
     pub(super) metadata: &'a mut Metadata,
     pub(super) responses: &'a mut Responses,
@@ -50,6 +50,11 @@ impl<S: Partition> Applying<'_, S> {
         mut self,
         command: ShardCommand<S::Command>,
     ) -> Result<Reply<S::Response>, Failure> {
+        self.at.index.0 = self
+            .at
+            .index
+            .0
+            .saturating_add(self.metadata.skipped_indexes);
         let bytes = command.len();
         match command.kind {
             CommandKind::Command(command) => {

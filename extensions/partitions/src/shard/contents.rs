@@ -95,6 +95,9 @@ pub(crate) trait AnyShard {
     /// Returns the version of the user's state machine that this host runs.
     fn program_version(&self) -> u32;
 
+    /// Returns true if the indexes that the user's state machine sees are above those of the log.
+    fn has_skipped_indexes(&self) -> bool;
+
     /// Returns [`Partition::stuck_locks`].
     fn stuck_locks(&self, now: LogTime) -> u64;
 
@@ -154,6 +157,10 @@ impl<S: Partition> AnyShard for Shard<S> {
 
     fn program_version(&self) -> u32 {
         self.state.machine_version()
+    }
+
+    fn has_skipped_indexes(&self) -> bool {
+        self.metadata.skipped_indexes > 0
     }
 
     fn stuck_locks(&self, now: LogTime) -> u64 {

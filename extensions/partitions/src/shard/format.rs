@@ -7,6 +7,7 @@
 //!  0                                       a group that has received nothing
 //!  1  part: span, outgoing, incoming       a group without exactly-once commands and imports
 //!  2  part: metadata;  part: responses     any other group
+//!  3  u64 skipped indexes;  then 0, 1 or 2  a group that has skipped indexes
 //!  then a part with the sealed half, if the metadata names its group
 //!  then, up to the end, the snapshot of the user's state
 //! ```
@@ -18,12 +19,14 @@
 //! ```text
 //!  1  the agreed version, the metadata, the times of the responses
 //!  2  the same, then the group of the last abandoned split
+//!  3  u64 skipped indexes, then 1 or 2
 //! ```
 //!
 //! `tests/released/data/0896e3d/partitions.tar.xz` has snapshots of format 1. `src/tests/data/a999b19a`
 //! has a snapshot of format 2, and a head record of format 1.
 
 use std::io::{self, Read, Write};
+use std::mem;
 
 use quorate_consensus_api::{Failure, SerdeSnapshot, Snapshot};
 
@@ -42,15 +45,18 @@ const WITH_RESPONSES: u8 = 2;
 const HEAD: u8 = 1;
 /// Format byte of the head record of a shard that has abandoned a split.
 const HEAD_WITH_ABANDONED: u8 = 2;
+/// Format byte of the prefix of a snapshot or a head record whose shard has skipped indexes.
+const SKIPPED_INDEXES: u8 = 3;
 /// Size in bytes of the chunks in which a part is buffered.
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Writes a snapshot up to its sealed half.
 pub(crate) fn write_header(
-    metadata: Metadata,
+    mut metadata: Metadata,
     responses: &Responses,
     out: &mut dyn Write,
 ) -> io::Result<()> {
+    out.write_all(&prefix(mem::take(&mut metadata.skipped_indexes)))?;
     match (metadata, responses.times().is_unused()) {
         (metadata, true) if metadata == Metadata::default() => out.write_all(&[BLANK]),
         (
@@ -74,6 +80,27 @@ pub(crate) fn write_header(
             write_chunks(&[responses.encode()], out)
         }
     }
+}
+
+/// Returns the prefix of a snapshot or a head record, which is empty without skipped indexes.
+fn prefix(skipped_indexes: u64) -> Vec<u8> {
+    match skipped_indexes {
+        0 => Vec::new(),
+        _ => [&[SKIPPED_INDEXES][..], &skipped_indexes.to_le_bytes()].concat(),
+    }
+}
+
+/// Reads the prefix, if there is one, and the format byte. Returns the number of skipped indexes,
+/// and that byte.
+fn read_format(from: &mut dyn Read) -> io::Result<(u64, u8)> {
+    let mut format = [0];
+    let mut skipped_indexes = [0; 8];
+    from.read_exact(&mut format)?;
+    if format == [SKIPPED_INDEXES] {
+        from.read_exact(&mut skipped_indexes)?;
+        from.read_exact(&mut format)?;
+    }
+    Ok((u64::from_le_bytes(skipped_indexes), format[0]))
 }
 
 /// Writes `part` after its length.
@@ -108,32 +135,33 @@ pub(crate) fn read_part<T>(
 
 /// Reads a snapshot up to its sealed half.
 pub(crate) fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), Failure> {
-    let mut format = [0];
-    from.read_exact(&mut format)?;
-    match format {
-        [BLANK] => Ok(Default::default()),
-        [WITHOUT_RESPONSES] => {
+    let (skipped_indexes, format) = read_format(from)?;
+    let (mut metadata, responses) = match format {
+        BLANK => Default::default(),
+        WITHOUT_RESPONSES => {
             let (span, outgoing, incoming) = read_part(from, SerdeSnapshot::read_from)?;
-            Ok((
-                Metadata {
-                    span,
-                    outgoing,
-                    incoming,
-                    ..Metadata::default()
-                },
-                Responses::default(),
-            ))
+            let metadata = Metadata {
+                span,
+                outgoing,
+                incoming,
+                ..Metadata::default()
+            };
+            (metadata, Responses::default())
         }
-        [WITH_RESPONSES] => {
+        WITH_RESPONSES => {
             let metadata = read_part(from, SerdeSnapshot::read_from)?;
             let mut responses = Vec::new();
             read_part(from, |part| Ok(part.read_to_end(&mut responses)?))?;
-            Ok((metadata, Responses::decode(&responses)?))
+            (metadata, Responses::decode(&responses)?)
         }
-        [other] => Err(Failure(format!(
-            "the snapshot of a partition has format {other}; use a newer program"
-        ))),
-    }
+        other => {
+            return Err(Failure(format!(
+                "the snapshot of a partition has format {other}; use a newer program"
+            )));
+        }
+    };
+    metadata.skipped_indexes = skipped_indexes;
+    Ok((metadata, responses))
 }
 
 /// The contents of a head record.
@@ -145,17 +173,19 @@ pub(crate) struct Head {
 
 pub(crate) fn encode_head(version: u32, metadata: &Metadata, times: Times) -> Vec<u8> {
     let fields = (version, metadata, times);
-    match metadata.abandoned {
+    let record = match metadata.abandoned {
         None => responses::encode(&(HEAD, fields)),
         Some(group) => responses::encode(&(HEAD_WITH_ABANDONED, fields, group)),
-    }
+    };
+    [prefix(metadata.skipped_indexes), record].concat()
 }
 
-pub(crate) fn decode_head(record: &[u8]) -> Result<Head, Failure> {
-    let (version, metadata, times) = match record.split_first() {
-        Some((&HEAD, fields)) => responses::decode(fields)?,
-        Some((&HEAD_WITH_ABANDONED, fields)) => {
-            let (version, metadata, times, group) = responses::decode(fields)?;
+pub(crate) fn decode_head(mut record: &[u8]) -> Result<Head, Failure> {
+    let (skipped_indexes, format) = read_format(&mut record)?;
+    let (version, mut metadata, times) = match format {
+        HEAD => responses::decode(record)?,
+        HEAD_WITH_ABANDONED => {
+            let (version, metadata, times, group) = responses::decode(record)?;
             let abandoned = Some(group);
             (
                 version,
@@ -171,6 +201,7 @@ pub(crate) fn decode_head(record: &[u8]) -> Result<Head, Failure> {
             return Err(Failure(cause.to_owned()));
         }
     };
+    metadata.skipped_indexes = skipped_indexes;
     Ok(Head {
         version,
         metadata,

@@ -30,6 +30,9 @@ pub(crate) struct Metadata {
     /// Only a state on disk has this field, and its head record stores the field separately.
     #[serde(skip)]
     pub(crate) abandoned: Option<GroupId>,
+    /// The number that the shard adds to the index of each `ApplyContext`. It is stored separately.
+    #[serde(skip)]
+    pub(crate) skipped_indexes: u64,
 }
 
 impl Metadata {

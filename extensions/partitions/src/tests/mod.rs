@@ -10,6 +10,7 @@ mod balancing;
 mod bugs;
 mod disasters;
 mod hosts;
+mod indexes;
 mod leaderless;
 mod old_disks;
 mod overload;

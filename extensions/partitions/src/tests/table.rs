@@ -15,6 +15,9 @@ pub(crate) const DUE: u64 = 0xd0e0_d0e0_d0e0_d0e0;
 /// The value that only the service itself may append.
 pub(crate) const INTERNAL: u64 = 0x1e70_1e70_1e70_1e70;
 
+/// The value in whose place the table appends the index of the command.
+pub(crate) const INDEX: u64 = 0x1de0_1de0_1de0_1de0;
+
 /// The size that a table reports for each value. It is large, so that the planner balances small
 /// tables by size.
 pub(crate) const VALUE_BYTES: u64 = 1 << 20;
@@ -46,7 +49,8 @@ impl StateMachine for Table {
     type Command = Append;
     type Response = usize;
 
-    fn apply(&mut self, _: ApplyContext, Append(keys, value): Append) -> usize {
+    fn apply(&mut self, at: ApplyContext, Append(keys, value): Append) -> usize {
+        let value = if value == INDEX { at.index.0 } else { value };
         let position = keys
             .first()
             .and_then(|key| self.0.get(key))
