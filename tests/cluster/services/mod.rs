@@ -12,6 +12,7 @@ mod formats;
 pub(crate) mod keys;
 pub(crate) mod rehearsal;
 pub(crate) mod replay;
+mod restored_formats;
 pub(crate) mod restored_numbers;
 pub(crate) mod retention;
 pub(crate) mod shutdown;

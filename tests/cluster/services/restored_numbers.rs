@@ -21,7 +21,10 @@ use serde::{Deserialize, Serialize};
 use super::site::{Site, numbers};
 
 /// A state of the service [`Jobs`], in memory or on disk.
-trait State: StateMachine<Command = Command> + Outbox<Command, Event = u64> {}
+pub(super) trait State:
+    StateMachine<Command = Command> + Outbox<Command, Event = u64>
+{
+}
 
 impl<S: StateMachine<Command = Command> + Outbox<Command, Event = u64>> State for S {}
 
@@ -29,8 +32,15 @@ impl<S: StateMachine<Command = Command> + Outbox<Command, Event = u64>> State fo
 async fn restore<E: Engine>(name: &'static str, members: &[u64], backup: &[u8]) -> Site {
     let mut site = Site::new(members);
     site.setup.name = name;
+    restore_into::<E>(&site, backup).await;
+    site
+}
+
+/// Restores `backup` into the logs of all members of `site`.
+pub(super) async fn restore_into<E: Engine>(site: &Site, backup: &[u8]) {
+    let members = &site.setup.members;
     let new = NewCluster {
-        name: name.to_owned(),
+        name: site.setup.name.to_owned(),
         members: members.iter().copied().map(NodeId).collect(),
     };
     for id in members {
@@ -43,10 +53,12 @@ async fn restore<E: Engine>(name: &'static str, members: &[u64], backup: &[u8]) 
         let restoring = tokio::task::spawn_blocking(|| restore.defer(log));
         restoring.await.unwrap().unwrap();
     }
-    site
 }
 
-async fn start<E: Engine, S: State>(site: &Site, state: impl Fn(&Site, u64) -> S) -> Vec<Node<S>> {
+pub(super) async fn start<E: Engine, S: State>(
+    site: &Site,
+    state: impl Fn(&Site, u64) -> S,
+) -> Vec<Node<S>> {
     let mut nodes = Vec::new();
     for id in &site.setup.members {
         let node = site.start_with::<E, _>(*id, state(site, *id)).await;
@@ -55,19 +67,19 @@ async fn start<E: Engine, S: State>(site: &Site, state: impl Fn(&Site, u64) -> S
     nodes
 }
 
-async fn backup_of<S: State>(node: &Node<S>) -> (Vec<u8>, Index) {
+pub(super) async fn backup_of<S: State>(node: &Node<S>) -> (Vec<u8>, Index) {
     let mut backup = Vec::new();
     let index = node.backup(&mut backup).await.unwrap().index;
     (backup, index)
 }
 
-async fn emit<S: State>(node: &Node<S>, event: u64) -> Index {
+pub(super) async fn emit<S: State>(node: &Node<S>, event: u64) -> Index {
     let (index, _) = node.propose_indexed(Command::Emit(event)).await.unwrap();
     index
 }
 
 /// Returns the first delivery of each of these `events`.
-async fn deliver<S: State, const N: usize>(
+pub(super) async fn deliver<S: State, const N: usize>(
     nodes: &[Node<S>],
     events: [u64; N],
 ) -> [Delivery<u64>; N] {

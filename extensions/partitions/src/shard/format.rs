@@ -23,7 +23,8 @@
 //! ```
 //!
 //! `tests/released/data/0896e3d/partitions.tar.xz` has snapshots of format 1. `src/tests/data/a999b19a`
-//! has a snapshot of format 2, and a head record of format 1.
+//! has a snapshot of format 2, and a head record of format 1. `src/tests/data/a1548ed6` has both
+//! with skipped indexes.
 
 use std::io::{self, Read, Write};
 use std::mem;

@@ -16,7 +16,7 @@ use super::request::{command_bytes, once_bytes, query_bytes, step_bytes};
 use super::transfer::{Manifest, ShardStep};
 use super::*;
 use crate::image::Image;
-use crate::tests::table::{Append, DUE, Lookup, Rows, Table};
+use crate::tests::table::{Append, DUE, INDEX, Lookup, Rows, Table};
 use crate::{KeyRange, Span};
 
 const AT: ApplyContext = ApplyContext {
@@ -343,6 +343,26 @@ fn restore_stored_snapshot_keeps_import_and_responses() {
     );
     assert!(shard.metadata.is_fenced());
     assert_eq!(shard.state.0, [("m".into(), vec![1])].into());
+}
+
+#[test]
+fn skipped_indexes_match_stored_snapshot_and_end_once_shard_serves() {
+    let skip_at = |shard: &mut Shard<Table>, ms| {
+        let skip = ShardCommand::decode(step_bytes(&ShardStep::SkipIndexes).unwrap()).unwrap();
+        let time = LogTime(ms);
+        shard.apply(ApplyContext { time, ..AT }, skip);
+    };
+    let mut shard = empty();
+    skip_at(&mut shard, 9);
+    skip_at(&mut shard, 8);
+    step(&mut shard, &ShardStep::Open(upper()));
+    skip_at(&mut shard, 10);
+    let stored = include_bytes!("../tests/data/a1548ed6/snapshot");
+    assert_eq!(snapshot(&shard), stored);
+    let mut shard = empty();
+    shard.restore(&mut &stored[..]).unwrap();
+    append(&mut shard, &["m"], INDEX);
+    assert_eq!(shard.state.0, [("m".into(), vec![9000])].into());
 }
 
 fn once_command(keys: &[&str]) -> Bytes {

@@ -102,3 +102,21 @@ fn history_with_random_gaps_serves_kept_revisions_and_refuses_others() {
         }
     }
 }
+
+#[test]
+fn snapshot_with_gap_matches_stored_bytes() {
+    let mut model = Model::default();
+    let put = || Command::Transaction(Transaction::new().then(Put::new("key", "value")));
+    model.log.apply(put()).unwrap();
+    model.log.store.cluster_restored(Index(100));
+    model.log.apply(put()).unwrap();
+    let mut bytes = Vec::new();
+    model.log.store.snapshot().write_to(&mut bytes).unwrap();
+    let stored = include_bytes!("data/a1548ed6/snapshot");
+    assert_eq!(bytes, stored);
+
+    let mut model = Model::default();
+    model.log.store.restore(&mut &stored[..]).unwrap();
+    model.values = [(1, None), (2, Some(2)), (100, Some(2)), (101, Some(101))].into();
+    (1..=102).for_each(|revision| model.check_read(revision));
+}

@@ -14,10 +14,12 @@ use crate::mutation;
 use crate::shard::backend::Disk as _;
 use crate::shard::contents::AnyShard;
 use crate::shard::once::RequestId;
-use crate::shard::request::{Reply, ShardCommand, ShardQuery, once_bytes, query_bytes, step_bytes};
+use crate::shard::request::{
+    Reply, ShardCommand, ShardQuery, command_bytes, once_bytes, query_bytes, step_bytes,
+};
 use crate::shard::transfer::ShardStep;
 use crate::shard::{Shard, database};
-use crate::tests::table::{Append, Lookup};
+use crate::tests::table::{Append, INDEX, Lookup};
 
 const AT: ApplyContext = ApplyContext {
     index: Index(1),
@@ -120,6 +122,28 @@ fn records_match_stored_bytes() {
     STORED_RECORDS
         .iter()
         .for_each(|(key, bytes)| assert_eq!(database.record(*key).unwrap().unwrap(), *bytes));
+}
+
+#[test]
+fn skipped_indexes_match_stored_head_and_reach_commands() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Directories::new(root.path(), Arc::new(DiskTable::open)).unwrap());
+    let state = disk.open(FIRST, false).unwrap();
+    let user = state.database().unwrap();
+    let database = database::open(state, disk.clone()).unwrap();
+    let steps = [ShardStep::SkipIndexes, ShardStep::Open(all())];
+    commit(
+        &*database.database().unwrap(),
+        steps.map(|step| step_bytes(&step).unwrap()),
+    );
+    let stored = include_bytes!("../data/a1548ed6/head");
+    assert_eq!(user.record(u32::MAX).unwrap().unwrap(), stored);
+    let reopened = database::open(user.view(), disk).unwrap();
+    let database = reopened.database().unwrap();
+    let command = DiskCommand::Append(Append(vec!["m".into()], INDEX));
+    commit(&*database, [command_bytes(&command).unwrap()]);
+    let rows = database.view().state().rows(&all().bounds()).unwrap();
+    assert_eq!(rows, [("m".into(), vec![9000])].into());
 }
 
 #[test]

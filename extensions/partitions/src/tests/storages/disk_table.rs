@@ -6,7 +6,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use quorate_consensus_api::Payload;
+use quorate_consensus_api::{ApplyContext, Payload};
 use quorate_node::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
 use redb::{
     BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend,
@@ -15,7 +15,7 @@ use redb::{
 use serde::{Deserialize, Serialize};
 
 use super::versions::{CENTS, EUROS};
-use crate::tests::table::{Append, Lookup, Rows, Table};
+use crate::tests::table::{Append, INDEX, Lookup, Rows, Table};
 use crate::{DiskPartition, Key, KeyRange, Page, Partition};
 
 const ROWS: TableDefinition<&[u8], Vec<u64>> = TableDefinition::new("rows");
@@ -136,6 +136,14 @@ fn execute(transaction: &WriteTransaction, command: DiskCommand) -> Result<usize
     Ok(position.unwrap_or(0))
 }
 
+/// Replaces the value [`INDEX`] with the index of the command.
+fn with_index(at: ApplyContext, command: DiskCommand) -> DiskCommand {
+    match command {
+        DiskCommand::Append(Append(keys, INDEX)) => DiskCommand::Append(Append(keys, at.index.0)),
+        other => other,
+    }
+}
+
 impl DiskStateMachine for DiskTable {
     type Command = DiskCommand;
     type Response = usize;
@@ -146,7 +154,9 @@ impl DiskStateMachine for DiskTable {
         if batch.version() >= CENTS {
             migrate(&transaction)?;
         }
-        for (key, value) in batch.apply(|_, command| execute(&transaction, command))? {
+        for (key, value) in
+            batch.apply(|at, command| execute(&transaction, with_index(at, command)))?
+        {
             transaction.open_table(RECORDS)?.insert(key, &*value)?;
         }
         Ok(transaction.commit()?)
