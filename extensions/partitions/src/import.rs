@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_consensus_api::GroupId;
+use quorate_consensus_api::{GroupId, Index};
 use quorate_node::internal::NodeInternals;
 use quorate_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ fn check_hosts(router: &Router) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::unavailable(
-        "a restore needs quorate 0.1.4 or later on every host; start or upgrade all hosts",
+        "a restore needs quorate 0.1.4 or later on every host; upgrade and restart all hosts",
     ))
 }
 
@@ -163,7 +163,9 @@ pub(crate) async fn open(router: &Router, id: u64, span: &Span) -> Result<bool, 
     let skip = |map: Arc<Map>| async move {
         check_hosts(router)?;
         let group = group_of(&map, span)?;
-        router.send_step(group, &ShardStep::SkipIndexes).await
+        router
+            .send_step(group, &ShardStep::SkipIndexes(Index::ZERO))
+            .await
     };
     router.retry(RetrySafety::Idempotent, skip).await?;
     Ok(send(router, id, span, ImportStep::Open).await? == OPENED)

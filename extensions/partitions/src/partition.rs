@@ -22,9 +22,8 @@ use crate::key::Key;
 /// that position of the log.
 ///
 /// The state that `split_off` returns continues in another log. There,
-/// [`ApplyContext::index`](quorate_consensus_api::ApplyContext::index) restarts, and log time may be
-/// slightly behind. The index also restarts after a restore or a recovery. Derive monotonic numbers
-/// from log time instead, and store the highest value in the state.
+/// [`ApplyContext::index`](quorate_consensus_api::ApplyContext::index) continues at a higher number,
+/// as after a restore or a recovery, and log time may be slightly behind.
 ///
 /// A [timer](quorate_consensus_api::StateMachine::next_timer) fires in the partition that has the keys of
 /// its command, so `split_off` moves each timer with its keys.

@@ -249,11 +249,11 @@ impl Transfer<'_> {
         let source = self.source;
         let span = self.span.clone();
         let chunk_bytes = self.chunk_bytes();
-        let (contents, has_skipped) = self
+        let (contents, skipped) = self
             .replica
             .read_at(LOCAL, move |shard| {
                 let contents = shard.contents(source, &span, chunk_bytes);
-                (contents, shard.has_skipped_indexes())
+                (contents, shard.skipped_indexes())
             })
             .await?;
         let Contents {
@@ -262,9 +262,10 @@ impl Transfer<'_> {
             snapshot,
         } = contents.map_err(|failure| self.unreadable(&failure))?;
         // This host's map log may lack the agreement that the old group has already used.
-        if has_skipped || self.router.context.latest.can_skip_indexes() {
+        if skipped > 0 || self.router.context.latest.can_skip_indexes() {
+            let issued = Index(self.replica.status().last.0.saturating_add(skipped));
             self.router
-                .send_step(self.new_group, &ShardStep::SkipIndexes)
+                .send_step(self.new_group, &ShardStep::SkipIndexes(issued))
                 .await?;
         }
         if let Some(responses) = responses {

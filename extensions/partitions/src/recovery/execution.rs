@@ -1,7 +1,7 @@
 //! The planning and the execution of a recovery, on the operator's host.
 
 use futures::{StreamExt, stream};
-use quorate_consensus_api::NodeId;
+use quorate_consensus_api::{Index, NodeId};
 use quorate_retry::RetrySafety;
 
 use crate::error::Error;
@@ -253,7 +253,7 @@ impl Recovery<'_> {
             None if self.plan.gives_up(span) => {
                 if context.latest.can_skip_indexes() {
                     self.router
-                        .send_step(*group, &ShardStep::SkipIndexes)
+                        .send_step(*group, &ShardStep::SkipIndexes(Index::ZERO))
                         .await?;
                 }
                 _ = self

@@ -62,9 +62,9 @@ impl<S: Partition> Applying<'_, S> {
             } => {
                 return self.take_page(start, next, manifest, offset, bytes);
             }
-            ShardStep::SkipIndexes if self.metadata.served().is_some() => {}
-            ShardStep::SkipIndexes => {
-                let start = self.at.time.0.saturating_mul(1000);
+            ShardStep::SkipIndexes(_) if self.metadata.served().is_some() => {}
+            ShardStep::SkipIndexes(issued) => {
+                let start = self.at.time.0.saturating_mul(1000).max(issued.0);
                 self.metadata.skipped_indexes += start.saturating_sub(self.at.index.0);
             }
             ShardStep::Import { id, span, step } => return self.import(id, &span, step),

@@ -95,8 +95,8 @@ pub(crate) trait AnyShard {
     /// Returns the version of the user's state machine that this host runs.
     fn program_version(&self) -> u32;
 
-    /// Returns true if the indexes that the user's state machine sees are above those of the log.
-    fn has_skipped_indexes(&self) -> bool;
+    /// Returns the number that the shard adds to the index of each `ApplyContext`.
+    fn skipped_indexes(&self) -> u64;
 
     /// Returns [`Partition::stuck_locks`].
     fn stuck_locks(&self, now: LogTime) -> u64;
@@ -159,8 +159,8 @@ impl<S: Partition> AnyShard for Shard<S> {
         self.state.machine_version()
     }
 
-    fn has_skipped_indexes(&self) -> bool {
-        self.metadata.skipped_indexes > 0
+    fn skipped_indexes(&self) -> u64 {
+        self.metadata.skipped_indexes
     }
 
     fn stuck_locks(&self, now: LogTime) -> u64 {

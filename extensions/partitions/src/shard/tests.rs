@@ -347,16 +347,17 @@ fn restore_stored_snapshot_keeps_import_and_responses() {
 
 #[test]
 fn skipped_indexes_match_stored_snapshot_and_end_once_shard_serves() {
-    let skip_at = |shard: &mut Shard<Table>, ms| {
-        let skip = ShardCommand::decode(step_bytes(&ShardStep::SkipIndexes).unwrap()).unwrap();
+    let skip_at = |shard: &mut Shard<Table>, ms, issued| {
+        let skip = ShardStep::SkipIndexes(Index(issued));
+        let skip = ShardCommand::decode(step_bytes(&skip).unwrap()).unwrap();
         let time = LogTime(ms);
         shard.apply(ApplyContext { time, ..AT }, skip);
     };
     let mut shard = empty();
-    skip_at(&mut shard, 9);
-    skip_at(&mut shard, 8);
+    skip_at(&mut shard, 1, 9000);
+    skip_at(&mut shard, 8, 0);
     step(&mut shard, &ShardStep::Open(upper()));
-    skip_at(&mut shard, 10);
+    skip_at(&mut shard, 10, 0);
     let stored = include_bytes!("../tests/data/a1548ed6/snapshot");
     assert_eq!(snapshot(&shard), stored);
     let mut shard = empty();

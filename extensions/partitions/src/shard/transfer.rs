@@ -71,10 +71,11 @@ pub(crate) enum ShardStep {
     Decline(GroupId),
     /// Serves all keys of `span` again, because the group `to` has declined the sealed half.
     Unseal { to: GroupId, span: Span },
-    /// Raises the index of the `ApplyContext` to the log time in microseconds, unless the shard
-    /// serves. No group applies an entry in each microsecond, so the keys that the shard receives
-    /// never see an index of their earlier group again. Needs version 3 of the map.
-    SkipIndexes,
+    /// Raises the index of the `ApplyContext` to the log time in microseconds, and at least to the
+    /// given index, unless the shard serves. No group applies an entry in each microsecond, so the
+    /// keys that the shard receives never see an index again, even one of a lost write. Needs
+    /// version 3 of the map.
+    SkipIndexes(Index),
 }
 
 impl ShardStep {

@@ -131,7 +131,7 @@ fn skipped_indexes_match_stored_head_and_reach_commands() {
     let state = disk.open(FIRST, false).unwrap();
     let user = state.database().unwrap();
     let database = database::open(state, disk.clone()).unwrap();
-    let steps = [ShardStep::SkipIndexes, ShardStep::Open(all())];
+    let steps = [ShardStep::SkipIndexes(Index::ZERO), ShardStep::Open(all())];
     commit(
         &*database.database().unwrap(),
         steps.map(|step| step_bytes(&step).unwrap()),
