@@ -34,6 +34,8 @@ const PARTIAL_ORIGIN: &str = "origin.tmp";
 const NEW_LOG: &str = "log.new";
 const OLD_LOG: &str = "log.old";
 const RESTORING: &str = "restoring";
+/// A file that every log has, and that the data directory itself must not have.
+const LOG_IDENTITY: &str = "IDENTITY";
 
 /// A data directory that this process has locked.
 pub struct DataDirectory {
@@ -81,7 +83,7 @@ impl DataDirectory {
                 path_word(&path.join("member/snap/db"))
             )));
         }
-        if StoppedLog::open(path).is_ok() {
+        if path.join(LOG_IDENTITY).is_file() {
             return Err(Explanation::new(format!(
                 "{shown} holds a log that another program has restored"
             ))
