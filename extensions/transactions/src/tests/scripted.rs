@@ -594,5 +594,9 @@ fn transaction_on_full_disks_returns_that_cause() {
     };
     // The logs still have room in their preallocated files.
     while put().is_ok() {}
-    assert_eq!(put(), Err(Error::unavailable("the disk is full")));
+    // The logs become full at different times. Until the last does, a write may be in some logs.
+    let refusal = (0..60)
+        .map(|_| put())
+        .find(|outcome| !outcome.as_ref().is_err_and(Error::may_have_happened));
+    assert_eq!(refusal, Some(Err(Error::unavailable("the disk is full"))));
 }
