@@ -25,8 +25,6 @@ const RESERVED_BYTES: u64 = 128 << 20;
 /// Bounds of a member's writes in flight, which are otherwise an eighth of its quota.
 const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
 const IN_FLIGHT_BYTES_MAX: u64 = 64 << 20;
-/// Maximum time that a write waits for the writes in flight.
-const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const REMEDY: &str = "run `etcdctl compact REVISION`, after deleting keys if necessary, and set --auto-compaction-retention; or \
                       restart the members with a larger --quota-backend-bytes and enough memory";
@@ -67,12 +65,12 @@ impl Quota {
         }
     }
 
-    /// Waits until the budget has room for a write of `bytes`.
-    async fn reserve(&self, bytes: u64) -> Result<SemaphorePermit<'_>, Status> {
+    /// Waits until the budget has room for a write of `bytes`, for at most `wait_max`.
+    async fn reserve(&self, bytes: u64, wait_max: Duration) -> Result<SemaphorePermit<'_>, Status> {
         let permit = self
             .in_flight
             .acquire_many(bytes.min(self.in_flight_bytes_max) as u32);
-        match timeout(ADMISSION_TIMEOUT, permit).await {
+        match timeout(wait_max, permit).await {
             Ok(Ok(permit)) => Ok(permit),
             _ => Err(too_many_requests()),
         }
@@ -106,7 +104,8 @@ impl MemberHandle {
         if added_bytes == 0 {
             return Ok(None);
         }
-        let permit = self.shared.quota.reserve(added_bytes).await?;
+        let wait_max = self.node().request_timeout();
+        let permit = self.shared.quota.reserve(added_bytes, wait_max).await?;
         let (is_published, is_alarmed) = {
             let limits = self.feeds().limits();
             let is_alarmed = limits
@@ -182,13 +181,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn write_beyond_in_flight_budget_waits_or_times_out() {
         let quota = Quota::new(&ServerConfig::default().quota_bytes(Some(64 << 20)));
-        let whole_budget = quota.reserve(u64::MAX).await.unwrap();
+        let reserve = |bytes| quota.reserve(bytes, Duration::from_secs(5));
+        let whole_budget = reserve(u64::MAX).await.unwrap();
         assert_eq!(
-            quota.reserve(1).await.unwrap_err().message(),
+            reserve(1).await.unwrap_err().message(),
             too_many_requests().message()
         );
         drop(whole_budget);
-        assert_eq!(quota.reserve(8 << 20).await.unwrap().num_permits(), 8 << 20);
+        assert_eq!(reserve(8 << 20).await.unwrap().num_permits(), 8 << 20);
     }
 
     #[test]

@@ -34,9 +34,13 @@ const TOO_MANY_REQUESTS: &str = "etcdserver: too many requests";
 
 /// Starts a cluster of one member with `memory_bytes`.
 async fn start(memory_bytes: usize) -> EtcdCluster {
+    start_with(memory_bytes, "").await
+}
+
+async fn start_with(memory_bytes: usize, further_flags: &str) -> EtcdCluster {
     let mut cluster = EtcdCluster::new("raft");
     let flags = "--data-dir {data} --listen-client-urls=http://{host}:{client} --listen-peer-urls=http://{host}:{peer} --bcrypt-cost=4";
-    let command = cluster.command_for(1, PROGRAM, flags);
+    let command = cluster.command_for(1, PROGRAM, &format!("{flags} {further_flags}"));
     cluster.launch(1, &mut with_data_limit(&command, memory_bytes));
     cluster.put(1, "small".to_owned()).await;
     cluster
@@ -137,7 +141,9 @@ async fn wait_for_large_put(cluster: &EtcdCluster) {
 
 #[tokio::test]
 async fn burst_of_large_puts_within_memory_succeeds() {
-    let cluster = start(256 * MIB).await;
+    // The request timeout follows the election timeout. A busy machine would otherwise refuse the
+    // last puts because of their wait.
+    let cluster = start_with(256 * MIB, "--election-timeout=50000").await;
     assert_eq!(burst(&cluster, 35).await, [SUCCESS; 35]);
 }
 

@@ -69,12 +69,13 @@ async fn change_engine_with_voter_behind_compaction_is_refused_everywhere() {
     let [first, second, third] = machines.start_all("multi-paxos");
     count_to(&third, 1).await;
     stop([third]).await;
+    // A compaction may keep several hundred bytes more than `keep_bytes`.
     for node in [&first, &second] {
-        count_to(node, 5).await;
+        count_to(node, 50).await;
         node.take_snapshot().await.unwrap();
     }
     // Both nodes store this write, and so the compaction before it.
-    count_to(&first, 6).await;
+    count_to(&first, 51).await;
     stop([first, second]).await;
     let expected = "node 3 are compacted";
     machines.assert_refused("1 2 3", "raft", expected).await;
