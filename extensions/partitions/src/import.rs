@@ -107,6 +107,17 @@ pub(crate) async fn begin(router: &Router, id: u64, span: &Span) -> Result<Impor
     stage_of(&send(router, id, span, ImportStep::Fence(index)).await?)
 }
 
+/// Lets the fenced partition `span` split until it receives its image. Both halves stay fenced.
+pub(crate) async fn allow_splits(
+    router: &Router,
+    id: u64,
+    span: &Span,
+) -> Result<ImportStage, Error> {
+    let attempt = |_| async { check_hosts(router) };
+    router.retry(RetrySafety::ReadOnly, attempt).await?;
+    stage_of(&send(router, id, span, ImportStep::AllowSplits).await?)
+}
+
 /// Delivers the chunk `number` of `image`. The partition must have received all earlier chunks.
 /// Is refused if a host of the partition has no disk space for the chunk.
 pub(crate) async fn write(

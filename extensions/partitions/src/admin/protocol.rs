@@ -94,6 +94,8 @@ pub(crate) enum RestoreStep {
     Open(Span),
     /// Empties the partition and lets it serve again, unless the restore has opened it.
     Abort(Span),
+    /// Lets the stopped partition split. Both halves stay stopped.
+    AllowSplits(Span),
 }
 
 /// The identity of a cluster.

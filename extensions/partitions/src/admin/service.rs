@@ -106,6 +106,9 @@ async fn execute_import(router: &Router, id: u64, step: RestoreStep) -> Result<B
         RestoreStep::Load(image) => encode(import::load(router, id, &image).await),
         RestoreStep::Open(span) => encode(import::open(router, id, &span).await),
         RestoreStep::Abort(span) => encode(import::abort(router, id, &span).await),
+        RestoreStep::AllowSplits(span) => {
+            encode(import::allow_splits(router, id, &span).await.map(is_open))
+        }
     }
 }
 

@@ -17,7 +17,6 @@ use crate::backup::restore::{Records, RestoreTarget, check_may_restore, for_each
 use crate::backup::{Error, Restored, Summary};
 use crate::image::{Image, ImageFormat, Tally};
 use crate::impediment::Impediment;
-use crate::key::Key;
 use crate::mutation::mutated;
 use crate::shard::backend::Migration;
 use crate::span::Span;
@@ -206,28 +205,10 @@ impl RestoreTarget for ImageRestore<'_> {
         }
     }
 
-    /// A fenced partition does not split, so the empty partitions serve meanwhile. After a write,
-    /// the new fences are refused.
-    ///
-    /// The last partition is split off first and fenced again, so that an interrupted restore is a
-    /// health problem.
-    async fn split(&self, admin: &PartitionsAdmin, cuts: &[Key]) -> Result<(), Error> {
-        let unfenced = async {
-            self.unfence().await?;
-            let (lower_cuts, highest_cut) = cuts.split_at(cuts.len().saturating_sub(1));
-            admin.split_at(highest_cut).await?;
-            if let Some(last) = self.summary.spans.last() {
-                self.send::<bool>(RestoreStep::Begin(last.clone()))
-                    .await
-                    .map_err(refusal)?;
-            }
-            admin.split_at(lower_cuts).await?;
-            self.fence_all(RestoreStep::Begin).await.map_err(refusal)
-        };
-        let Err(error) = unfenced.await else {
-            return Ok(());
-        };
-        Err(self.undo(error).await)
+    async fn allow_splits(&self) -> Result<(), Error> {
+        self.fence_all(RestoreStep::AllowSplits)
+            .await
+            .map_err(Error::after_failed_step)
     }
 
     async fn load(

@@ -66,9 +66,9 @@ pub trait RestoreTarget {
     /// all partitions serve instead, and returns the outcome of the restore.
     async fn stop(&self) -> Result<Option<Restored>, Error>;
 
-    /// Splits the ranges at the ascending `cuts`, and leaves all partitions stopped.
-    async fn split(&self, admin: &PartitionsAdmin, cuts: &[Key]) -> Result<(), Error> {
-        admin.split_at(cuts).await.map_err(Error::after_failed_step)
+    /// Lets the stopped partitions split. Both halves of a split must stay stopped.
+    async fn allow_splits(&self) -> Result<(), Error> {
+        Ok(())
     }
 
     /// Writes all records to the partitions.
@@ -176,7 +176,9 @@ pub async fn restore_onto(
         &admin.spans().await.map_err(Error::after_failed_step)?,
     );
     if !cuts.is_empty() {
-        target.split(admin, &cuts).await?;
+        target.allow_splits().await?;
+        let split = admin.split_at(&cuts).await;
+        split.map_err(Error::after_failed_step)?;
     }
     admin.spread().await.map_err(Error::after_failed_step)?;
     let loaded = target.load(records).await.map_err(Error::into_incomplete)?;
@@ -197,7 +199,12 @@ impl PartitionsAdmin {
     }
 
     /// Splits the ranges at all of the ascending `cuts`.
-    pub(super) async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
+    async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
+        // The splits of an interrupted restore continue, and block other splits of their ranges.
+        let map = self.current_map().await?;
+        let splits = map.partitions().iter().filter_map(|it| it.split.as_ref());
+        let begun = splits.map(|split| split.at.clone()).collect();
+        for_each(begun, |at| self.split(at)).await?;
         // A range has one split at a time, but its halves split concurrently. So the middle cut of
         // each part comes first.
         let mut parts: Vec<&[Key]> = vec![cuts];

@@ -35,6 +35,7 @@ use crate::room::{self, CheckRoom};
 use crate::router::Router;
 use crate::shard::backend::{EncodedPage, Migration, PageError};
 use crate::shard::contents::{AnyShard, Contents, Source};
+use crate::shard::import::ImportStep;
 use crate::shard::transfer::{Manifest, Progress, ShardStep, chunk_capacity};
 use crate::span::Span;
 
@@ -249,11 +250,11 @@ impl Transfer<'_> {
         let source = self.source;
         let span = self.span.clone();
         let chunk_bytes = self.chunk_bytes();
-        let (contents, skipped) = self
+        let (contents, skipped, import) = self
             .replica
             .read_at(LOCAL, move |shard| {
                 let contents = shard.contents(source, &span, chunk_bytes);
-                (contents, shard.skipped_indexes())
+                (contents, shard.skipped_indexes(), shard.splitting_import())
             })
             .await?;
         let Contents {
@@ -267,6 +268,14 @@ impl Transfer<'_> {
             self.router
                 .send_step(self.new_group, &ShardStep::SkipIndexes(issued))
                 .await?;
+        }
+        if let Some(id) = import {
+            let fence = ShardStep::Import {
+                id,
+                span: self.span.clone(),
+                step: ImportStep::AllowSplits,
+            };
+            self.router.send_step(self.new_group, &fence).await?;
         }
         if let Some(responses) = responses {
             let chunks = divide(&responses, chunk_bytes);

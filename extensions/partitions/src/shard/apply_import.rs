@@ -4,7 +4,6 @@ use std::mem;
 
 use quorate_consensus_api::Failure;
 
-use crate::image::Tally;
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::apply::Applying;
@@ -26,9 +25,23 @@ impl<S: Partition> Applying<'_, S> {
         let Some(stage) = self.import_stage(id) else {
             return Ok(self.begin_import(id, span, &step));
         };
+        let has_span = self.metadata.span.as_ref() == Some(span);
+        let is_image = matches!(step, ImportStep::Chunk { .. } | ImportStep::Load(_));
+        if has_span && is_image && self.metadata.splitting_import().is_some() {
+            self.metadata.import = Some(Import::receiving(id));
+        }
         match (step, stage, &mut self.metadata.import) {
-            (_, ImportStage::Opened, _) => {}
-            _ if self.metadata.span.as_ref() != Some(span) => return refused("does not exist"),
+            // During a split, the map has another span than the shard.
+            (_, ImportStage::Opened, _)
+            | (
+                ImportStep::Watch | ImportStep::Fence(_) | ImportStep::AllowSplits,
+                _,
+                Some(Import::Splitting { .. }),
+            ) => {}
+            _ if !has_span => return refused("does not exist"),
+            (ImportStep::AllowSplits, ImportStage::Receiving { chunks: 0 }, import) => {
+                *import = Some(Import::Splitting { id });
+            }
             (
                 ImportStep::Chunk { number, bytes, .. },
                 _,
@@ -84,6 +97,10 @@ impl<S: Partition> Applying<'_, S> {
         match step {
             ImportStep::Abort => Progress::Done,
             ImportStep::Open if !self.metadata.is_fenced() => Progress::Done,
+            ImportStep::AllowSplits if self.metadata.span.is_none() => {
+                self.metadata.import = Some(Import::Splitting { id });
+                Progress::Import(ImportStage::Receiving { chunks: 0 })
+            }
             _ if self.metadata.span.as_ref() != Some(span) => {
                 refused("does not exist; the cluster must have the same partitions as the images")
             }
@@ -99,11 +116,7 @@ impl<S: Partition> Applying<'_, S> {
                 Progress::Watching(index)
             }
             ImportStep::Fence(_) if is_unchanged => {
-                self.metadata.import = Some(Import::Receiving {
-                    id,
-                    tally: Tally::default(),
-                    chunks: Vec::new(),
-                });
+                self.metadata.import = Some(Import::receiving(id));
                 Progress::Import(ImportStage::Receiving { chunks: 0 })
             }
             ImportStep::Fence(_) => refused("has applied a command; stop its clients"),

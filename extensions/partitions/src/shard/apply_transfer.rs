@@ -86,7 +86,7 @@ impl<S: Partition> Applying<'_, S> {
             (Some(_), Some(group)) => {
                 Progress::Refused(format!("an earlier split still waits for group {group}"))
             }
-            _ if self.metadata.is_fenced() => {
+            _ if self.metadata.is_fenced() && self.metadata.splitting_import().is_none() => {
                 Progress::Refused("an import is in progress".to_owned())
             }
             (Some((lower, _)), None) => {

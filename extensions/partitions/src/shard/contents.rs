@@ -98,6 +98,9 @@ pub(crate) trait AnyShard {
     /// Returns the number that the shard adds to the index of each `ApplyContext`.
     fn skipped_indexes(&self) -> u64;
 
+    /// Returns the ID of the import that has fenced the shard, if that import lets the shard split.
+    fn splitting_import(&self) -> Option<u64>;
+
     /// Returns [`Partition::stuck_locks`].
     fn stuck_locks(&self, now: LogTime) -> u64;
 
@@ -161,6 +164,10 @@ impl<S: Partition> AnyShard for Shard<S> {
 
     fn skipped_indexes(&self) -> u64 {
         self.metadata.skipped_indexes
+    }
+
+    fn splitting_import(&self) -> Option<u64> {
+        self.metadata.splitting_import()
     }
 
     fn stuck_locks(&self, now: LogTime) -> u64 {
@@ -322,11 +329,12 @@ impl<S: Partition> AnyShard for Shard<S> {
     }
 
     fn check_import(&self, id: u64, image: &Image) -> Deferred<()> {
+        let after_splits = self.splitting_import().map(Import::receiving);
         let Some(Import::Receiving {
             id: receiving,
             tally,
             chunks,
-        }) = &self.metadata.import
+        }) = after_splits.as_ref().or(self.metadata.import.as_ref())
         else {
             return Deferred::of(|| Ok(()));
         };

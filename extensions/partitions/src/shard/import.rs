@@ -32,6 +32,9 @@ pub(crate) enum ImportStep {
     Open,
     /// Drops the received state, and serves an empty state. Does nothing after `Open`.
     Abort,
+    /// Lets a fenced shard split until it receives its image. Fences the new group of such a split,
+    /// unless that group has opened. Needs version 3 of the map.
+    AllowSplits,
 }
 
 impl ImportStep {
@@ -54,7 +57,8 @@ pub(crate) enum ImportStage {
     Opened,
 }
 
-/// The import that a shard has recorded.
+/// The import that a shard has recorded. Add new variants at the end: snapshots and databases store
+/// the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Import {
     /// No command of the user was applied since the entry with this index.
@@ -69,17 +73,32 @@ pub(crate) enum Import {
     Loaded { id: u64 },
     /// The shard serves the image of the backup `id`.
     Opened { id: u64 },
+    /// The shard is fenced and empty, and may split. The new group of a split is fenced, too.
+    Splitting { id: u64 },
 }
 
 impl Import {
+    /// Returns the import `id` before its first chunk.
+    pub(super) fn receiving(id: u64) -> Self {
+        Self::Receiving {
+            id,
+            tally: Tally::default(),
+            chunks: Vec::new(),
+        }
+    }
+
     pub(super) const fn is_fenced(&self) -> bool {
-        matches!(self, Self::Receiving { .. } | Self::Loaded { .. })
+        matches!(
+            self,
+            Self::Splitting { .. } | Self::Receiving { .. } | Self::Loaded { .. }
+        )
     }
 
     /// Returns the stage, if this is the import `wanted`.
     pub(super) fn stage_of(&self, wanted: u64) -> Option<ImportStage> {
         let (id, stage) = match self {
             Self::Watching(_) => return None,
+            Self::Splitting { id } => (id, ImportStage::Receiving { chunks: 0 }),
             Self::Receiving { id, tally, .. } => (
                 id,
                 ImportStage::Receiving {

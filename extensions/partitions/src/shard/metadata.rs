@@ -41,9 +41,17 @@ impl Metadata {
         self.span.as_ref().filter(|_| !self.is_fenced())
     }
 
-    /// Returns true while an import keeps the shard from serving and from splitting.
+    /// Returns true while an import keeps the shard from serving.
     pub(super) fn is_fenced(&self) -> bool {
         self.import.as_ref().is_some_and(Import::is_fenced)
+    }
+
+    /// Returns the ID of the import that has fenced the shard, if that import lets the shard split.
+    pub(super) const fn splitting_import(&self) -> Option<u64> {
+        match self.import {
+            Some(Import::Splitting { id }) => Some(id),
+            _ => None,
+        }
     }
 
     /// Returns true if the split into `group` was abandoned. Group IDs rise, and the earlier splits

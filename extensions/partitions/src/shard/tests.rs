@@ -366,6 +366,30 @@ fn skipped_indexes_match_stored_snapshot_and_end_once_shard_serves() {
     assert_eq!(shard.state.0, [("m".into(), vec![9000])].into());
 }
 
+#[test]
+fn new_group_of_fenced_split_has_pinned_bytes_and_opens_fenced() {
+    let allow = ShardStep::Import {
+        id: 7,
+        span: upper(),
+        step: ImportStep::AllowSplits,
+    };
+    assert_eq!(
+        step_bytes(&allow).unwrap(),
+        b"\x01\x08\x07\x00\x01m\x00\x06"[..]
+    );
+    let mut shard = empty();
+    step(&mut shard, &allow);
+    let stored = snapshot(&shard);
+    assert_eq!(
+        stored[..17],
+        *b"\x02\x08\0\0\0\0\0\0\0\0\0\0\0\0\x01\x04\x07"
+    );
+    let mut shard = empty();
+    shard.restore(&mut &stored[..]).unwrap();
+    step(&mut shard, &ShardStep::Open(upper()));
+    assert_eq!(shard.metadata.served(), None);
+}
+
 fn once_command(keys: &[&str]) -> Bytes {
     let append = Append(keys.iter().map(|key| (*key).into()).collect(), 1)
         .into_bytes()

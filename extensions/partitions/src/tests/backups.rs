@@ -1,9 +1,11 @@
 //! Backups under faults, splits and moves, and their restore onto a cluster of another size.
 
 use std::io::Cursor;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::select;
 use quorate_consensus_api::GroupId;
 
 use super::actors::{Actor, all_keys};
@@ -13,7 +15,7 @@ use super::world::TestEngine::{MultiPaxos, Paxos, Raft};
 use super::world::{ClusterSpec, SECOND, TestEngine, Violations, World};
 use super::{assert_no_violation, seeds};
 use crate::backup::{Error, Summary};
-use crate::{Key, Span};
+use crate::{Key, Partition, Span};
 
 /// A complete backup, and the stamp of its start.
 #[derive(Clone)]
@@ -169,8 +171,8 @@ fn checker_backup_without_a_key_is_reported() {
     assert_eq!(results, [true, false, false]);
 }
 
-/// Returns the number of keys whose partition serves a value, without the router's retries.
-fn visible_keys(world: &mut World) -> usize {
+/// Reads each key, and returns the answers of the partitions that serve.
+fn answers(world: &mut World) -> Vec<Rows> {
     world.on(2, async |actor| {
         let read = |key| {
             actor
@@ -178,12 +180,7 @@ fn visible_keys(world: &mut World) -> usize {
                 .timeout(SECOND, actor.partitions.query(Lookup::Last(key)))
         };
         let reads = futures::future::join_all(all_keys().map(read)).await;
-        reads
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter(|rows| !rows.is_empty())
-            .count()
+        reads.into_iter().flatten().flatten().collect()
     })
 }
 
@@ -222,7 +219,7 @@ pub(super) fn interrupted_restore() -> Violations {
         world.sim.restart(host);
     }
     world.sim.run_for(5 * SECOND);
-    let visible = visible_keys(&mut world);
+    let visible = answers(&mut world).len();
     if visible > 0 {
         return [(
             RESTORED_WHOLE,
@@ -242,31 +239,57 @@ fn restore_interrupted_serves_nothing_until_repeated() {
     assert_no_violation("an interrupted restore", interrupted_restore());
 }
 
+/// Runs a restore onto a single range, and cancels it once `splits` splits have begun.
+pub(super) async fn restore_until_split<S: Partition>(
+    actor: &Actor<S>,
+    backup: Cursor<Vec<u8>>,
+    splits: usize,
+) {
+    let admin = actor.partitions.admin();
+    // Besides the groups of the splits, the map has its own group and that of the first range.
+    let begun = async {
+        while admin.current_map().await.unwrap().groups().count() < splits + 2 {
+            actor.process.sleep(Duration::from_millis(1)).await;
+        }
+    };
+    select(pin!(actor.partitions.restore(backup)), pin!(begun)).await;
+}
+
 #[test]
-fn restore_interrupted_while_it_splits_is_reported() {
+fn restore_interrupted_while_it_splits_serves_nothing_until_repeated() {
     let (expected, backup) = source(Raft);
-    let mut world = empty(Raft, 2, 3, None);
-    let bytes = Cursor::new(backup.bytes.clone());
-    world.on(1, async move |actor| {
-        let second_split = async {
-            while actor
-                .partitions
-                .admin()
-                .current_map()
-                .await
-                .unwrap()
-                .partitions()
-                .len()
-                < 3
-            {}
-        };
-        let restoring = actor.partitions.restore(bytes);
-        futures::future::select(Box::pin(restoring), Box::pin(second_split)).await;
-    });
-    world.sim.run_for(5 * SECOND);
-    assert!(is_restore_reported(&mut world));
-    restore(&mut world, &backup.bytes).unwrap();
-    assert_eq!(rows(&mut world), expected);
+    for splits in [1, 2] {
+        let mut world = empty(Raft, 2, 3, None);
+        let bytes = Cursor::new(backup.bytes.clone());
+        world.on(1, async move |actor| {
+            restore_until_split(&actor, bytes, splits).await;
+        });
+        world.sim.run_for(5 * SECOND);
+        assert_eq!(world.map(1).partitions().len(), splits + 1);
+        assert_eq!(answers(&mut world), [], "after {splits} splits");
+        assert!(is_restore_reported(&mut world));
+        restore(&mut world, &backup.bytes).unwrap();
+        assert_eq!(rows(&mut world), expected);
+    }
+}
+
+#[test]
+fn restore_repeated_during_its_split_completes() {
+    let mut source = World::filled(Raft, 1, ClusterSpec::quiet(3));
+    for at in ["c", "e", "g", "i", "k", "m", "o"] {
+        source.run_ok_on(1, async move |actor| actor.partitions.split(at).await);
+    }
+    let backup = source.on(1, take).unwrap();
+    let expected = rows(&mut source);
+    for splits in [1, 3, 7] {
+        let mut world = empty(Raft, 2, 3, None);
+        let bytes = Cursor::new(backup.bytes.clone());
+        world.on(1, async move |actor| {
+            restore_until_split(&actor, bytes.clone(), splits).await;
+            actor.partitions.restore(bytes).await.unwrap();
+        });
+        assert_eq!(rows(&mut world), expected);
+    }
 }
 
 #[test]

@@ -11,8 +11,10 @@ use super::Disk;
 use super::cluster::{Storage, StorageSimulation};
 use super::prices::{Prices, all_at};
 use super::versions::{CENTS, EUROS, install};
+use crate::Key;
 use crate::backup::{Error, Summary};
 use crate::tests::actors::all_keys;
+use crate::tests::backups::restore_until_split;
 use crate::tests::table::{Lookup, Rows};
 use crate::tests::world::SECOND;
 
@@ -35,20 +37,31 @@ struct Files {
 /// A mistake, with its remedy. It ends once the right backup is restored.
 type Slip<S> = fn(&mut Operator<'_, S>);
 
-fn slips<S: Storage>() -> [(&'static str, Slip<S>); 11] {
+fn slips<S: Storage>() -> [(&'static str, Slip<S>); 12] {
     [
         ("cancelled at each step", |it| {
             // The timeouts grow slowly, and each attempt continues the previous attempt.
+            let mut has_stopped = false;
             let attempts = (1..400).position(|step| {
                 let is_over = it.restore_within(Duration::from_millis(7) * step);
-                let visible = it.visible_rows();
-                assert!(
-                    visible.values().all(|values| *values == [500]),
-                    "{visible:?}"
-                );
+                let answers = it.answers(all_keys().collect());
+                has_stopped |= answers.len() < all_keys().count();
+                let is_restored = |rows: &Rows| rows.values().eq([&vec![500]]);
+                let is_right = |rows: &Rows| is_restored(rows) || (!has_stopped && rows.is_empty());
+                assert!(answers.iter().all(is_right), "step {step}: {answers:?}");
                 is_over
             });
             assert!(attempts > Some(3), "{attempts:?}");
+        }),
+        ("cancelled while it splits, and aborted", |it| {
+            it.cancel_during_split();
+            it.target.world.sim.run_for(5 * SECOND);
+            it.target.restart_all();
+            assert_eq!(it.target.world.map(1).partitions().len(), 2);
+            assert_eq!(it.answers(all_keys().collect()), []);
+            it.abort(&it.files.right).unwrap();
+            assert_eq!(it.target.rows(), Rows::new());
+            it.restore();
         }),
         ("interrupted by a power failure", |it| {
             it.interrupt(&it.files.right);
@@ -127,6 +140,14 @@ impl<S: Storage> Operator<'_, S> {
         matches!(outcome, Some(Ok(_)))
     }
 
+    /// Cancels a restore once the map has its split.
+    fn cancel_during_split(&mut self) {
+        let backup = Cursor::new(self.files.right.clone());
+        self.target.world.on(1, async move |actor| {
+            restore_until_split(&actor, backup, 1).await;
+        });
+    }
+
     /// Restores a file that becomes unreadable in its last partition.
     fn interrupt(&mut self, backup: &[u8]) {
         let summary = summary_of(backup);
@@ -161,13 +182,19 @@ impl<S: Storage> Operator<'_, S> {
 
     /// Returns the rows that the partitions serve at once.
     fn visible_rows(&mut self) -> Rows {
+        let keys = all_keys().chain(["z".into()]).collect();
+        self.answers(keys).into_iter().flatten().collect()
+    }
+
+    /// Reads each of `keys`, and returns the answers that arrive at once.
+    fn answers(&mut self, keys: Vec<Key>) -> Vec<Rows> {
         self.target.world.on(1, async |actor| {
             let read = |key| {
                 let query = actor.partitions.query(Lookup::Last(key));
                 actor.process.timeout(SECOND / 4, query)
             };
-            let answers = join_all(all_keys().chain(["z".into()]).map(read)).await;
-            answers.into_iter().flatten().flatten().flatten().collect()
+            let answers = join_all(keys.into_iter().map(read)).await;
+            answers.into_iter().flatten().flatten().collect()
         })
     }
 }
