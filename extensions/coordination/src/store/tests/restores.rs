@@ -27,6 +27,7 @@ impl Model {
             0 => {
                 let start = Index(self.revision() + 1 + random.below(5));
                 self.log.store.cluster_restored(start);
+                assert_eq!(self.revision(), start.0);
                 self.values.insert(start.0, value);
             }
             1 => {
