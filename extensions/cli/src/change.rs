@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::console::{confirm, print};
 use crate::failure::{Failure, explain};
 use crate::options::{Options, node_id};
-use crate::text::{number, printable};
+use crate::text::{lag, printable};
 
 /// Interval at which the progress of a catching-up node is polled.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -284,7 +284,8 @@ async fn with_catch_up_progress(
                 bar.set_length(status.last.0);
                 bar.set_position(peer.matched.0);
                 let behind = status.last.0.saturating_sub(peer.matched.0);
-                bar.set_message(format!("{} entries behind", number(behind)));
+                let behind = lag(behind, Some(peer.matched.0));
+                bar.set_message(format!("{behind} entries behind"));
             }
         }
     };

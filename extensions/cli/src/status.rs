@@ -16,7 +16,7 @@ use quorate_status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 use crate::cluster_state::{ClusterState, NodeState};
 use crate::console::print;
 use crate::options::Options;
-use crate::text::{number, printable, table};
+use crate::text::{lag, number, printable, table};
 use crate::upgrade;
 
 /// Maximum number of warnings shown.
@@ -254,7 +254,7 @@ fn member_table(health: &Health, status: &Status) -> String {
             member
                 .lag_entries
                 .filter(|_| role != Role::Leader.as_str())
-                .map(number),
+                .map(|entries| lag(entries, member.matched_index)),
             member.data_bytes.map(byte_size),
             member.free_bytes.map(byte_size),
         ];

@@ -49,6 +49,16 @@ pub(crate) fn table(rows: &[Vec<String>], right: usize) -> String {
     text
 }
 
+/// Formats the `entries` that a member with the match index `matched` lacks. A restored log begins
+/// at a high index, so the distance from index 0 is no number of entries.
+pub(crate) fn lag(entries: u64, matched: Option<u64>) -> String {
+    if entries > 0 && matched == Some(0) {
+        "all".to_owned()
+    } else {
+        number(entries)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -194,7 +194,8 @@ fn broken_link(health: &Health, node: NodeId, peers: &[NodeId]) -> Condition {
     Condition::warning(ProblemKind::BrokenLink, cause, CHECK_NETWORK)
 }
 
-/// Returns the condition of a member whose log or state machine is behind.
+/// Returns the condition of a member whose log or state machine is behind. A restored log begins at
+/// a high index, so the distance from index 0 is no number of entries.
 fn lag(member: &MemberHealth) -> Option<Condition> {
     let MemberHealth {
         node,
@@ -202,17 +203,26 @@ fn lag(member: &MemberHealth) -> Option<Condition> {
         unapplied_entries,
         ..
     } = member;
+    let report = member.report();
     if *lag_entries > 0 {
+        let lacked = match report {
+            Some(report) if report.commit == Index::ZERO => "all".to_owned(),
+            _ => lag_entries.to_string(),
+        };
         return Some(Condition::warning(
             ProblemKind::ReplicationLag,
-            format!("node {node} lacks {lag_entries} of the committed entries"),
+            format!("node {node} lacks {lacked} of the committed entries"),
             "stop no other member until it has caught up. If the lag lasts and no other problem explains it, check its network and its disk",
         ));
     }
     (*unapplied_entries > 0).then(|| {
+        let progress = match report {
+            Some(report) if report.applied == Index::ZERO => "has applied no entry".to_owned(),
+            _ => format!("is {unapplied_entries} entries behind"),
+        };
         Condition::warning(
             ProblemKind::ApplyLag,
-            format!("the state machine of node {node} is {unapplied_entries} entries behind"),
+            format!("the state machine of node {node} {progress}"),
             "reduce the load, or find out why it applies entries slowly",
         )
     })

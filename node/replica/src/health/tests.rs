@@ -254,6 +254,29 @@ fn survey_target_is_commit_index_of_first_reports() {
 }
 
 #[test]
+fn lag_of_empty_member_in_restored_cluster_names_no_number() {
+    const RESTORED: u64 = 1_800_000_000_000_000;
+    let mut check = RunningCheck::new(1, Time::ZERO);
+    for (node, commit, applied) in [(1, RESTORED, RESTORED), (2, 0, 0), (3, RESTORED, 0)] {
+        let status = Status {
+            commit: Index(commit),
+            applied: Index(applied),
+            ..status(node)
+        };
+        check.record(MemberReport::from_status(&status, NOW), Time::ZERO, NOW);
+    }
+    let health = check.finish(&status(1), &KnownPeers::new(), Duration::MAX, NOW);
+    let causes: Vec<&str> = health.problems.iter().map(|it| &*it.cause).collect();
+    assert_eq!(
+        causes,
+        [
+            "The state machine of node 3 has applied no entry.",
+            "Node 2 lacks all of the committed entries."
+        ]
+    );
+}
+
+#[test]
 fn report_with_oversized_findings_fits_into_smallest_frame() {
     let text = "ü".repeat(10_000);
     let report = report_with(|findings| {

@@ -19,9 +19,11 @@ use quorate::{FileLog, Node, Raft, StartError};
 use quorate_tests::jobs::{Command, DiskJobs, Jobs};
 use quorate_tests::nodes::wait_for_warning;
 use quorate_tests::stop;
+use quorate_tests::wait::eventually;
 use tempfile::TempDir;
 
 use crate::archive::{Running, listen};
+use crate::run_until;
 use crate::until::{Service, expect, numbers, start};
 
 /// The numbers that each source has.
@@ -109,6 +111,21 @@ async fn restore_on_each_machine_without_initial_members_is_refused() {
     }
     let nodes = [1, 2, 3].map(|id| start_member::<Jobs>(id, &[1, 2, 3], &data(id), &network));
     assert_eq!(numbers(nodes[2].as_ref().unwrap()).await, NUMBERS);
+}
+
+#[tokio::test]
+async fn status_of_restored_cluster_shows_that_empty_member_lacks_all() {
+    let sources = Sources::new::<Jobs>().await;
+    let data = sources.path("new");
+    expect(&sources.restore("backup", &data), 0, "Done: ").await;
+    let nodes = [start_member::<Jobs>(1, &[1], &data, &LocalNetwork::new()).unwrap()];
+    let (_listeners, addresses) = listen(&nodes).await;
+    let add = async || nodes[0].add_learner(2, "127.0.0.1:7002").await;
+    eventually("a learner", add).await;
+    let (_, output) = run_until(&addresses[0], "status", "\n2 ").await;
+    let row = output.lines().find(|line| line.starts_with("2 ")).unwrap();
+    let cells: Vec<&str> = row.split_whitespace().collect();
+    assert!(cells.ends_with(&["0", "all", "-", "-"]), "{output}");
 }
 
 #[tokio::test]
