@@ -1,6 +1,7 @@
 //! Tests of [`Archiver`] against clusters in this process.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use quorate::machine::Index;
 use quorate::offline::{History, Loss, NewMember, Until, change_member_engine, restore_until};
 use quorate::runtime::EngineChoice;
 use quorate::transport::{Clock, SystemClock};
-use quorate::{MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft};
+use quorate::{ClientListener, MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft};
 use quorate_tests::ClusterSetup;
 use quorate_tests::proxy::{Fault, Wire};
 use quorate_tests::small_disk::SmallDisk;
@@ -42,6 +43,17 @@ on_engines!(
 
 const fn is_gap(event: &ArchiverEvent) -> bool {
     matches!(event, ArchiverEvent::Gap { .. })
+}
+
+/// Starts listeners for `nodes` and an archiver, and waits for the first base.
+async fn archive(
+    nodes: &[Node<Sum>],
+    directory: &Path,
+) -> (Vec<ClientListener>, Vec<String>, Running) {
+    let (listeners, addresses) = listen(nodes).await;
+    let archiver = Running::start(directory, &addresses).await;
+    archiver.reach(Index(1)).await;
+    (listeners, addresses, archiver)
 }
 
 async fn archive_across_failover_restores_every_position<E: EngineChoice + 'static>() {
@@ -305,9 +317,7 @@ async fn full_disk_keeps_its_reserve_and_archive_continues_later() {
     };
     let directory = setup.directory("disk/archive");
     let nodes = [setup.start_node(1, Sum::default())];
-    let (_listeners, addresses) = listen(&nodes).await;
-    let archiver = Running::start(&directory, &addresses).await;
-    archiver.reach(Index(1)).await;
+    let (_listeners, _, archiver) = archive(&nodes, &directory).await;
     disk.leave_free(64 << 10);
     let last = write(&nodes[0]).await;
     let is_refused = |event: &ArchiverEvent| event.to_string().contains("must stay free");
@@ -381,9 +391,7 @@ async fn archive_names_engine_of_cluster_after_change_of_engine() {
     let old = ClusterSetup::<Raft>::new("sums", [1]).on_files();
     let directory = old.directory("archive");
     let nodes = [old.start_node(1, Sum::default())];
-    let (_listeners, addresses) = listen(&nodes).await;
-    let archiver = Running::start(&directory, &addresses).await;
-    archiver.reach(Index(1)).await;
+    let (_listeners, _, archiver) = archive(&nodes, &directory).await;
     archiver.reach(write(&nodes[0]).await.0).await;
     nodes[0].shutdown().await;
     archiver.stop().await;
@@ -408,9 +416,7 @@ async fn full_disk_with_one_expired_base_recovers_by_pruning() {
     };
     let directory = setup.directory("disk/archive");
     let nodes = [setup.start_node(1, Sum::default())];
-    let (_listeners, addresses) = listen(&nodes).await;
-    let archiver = Running::start(&directory, &addresses).await;
-    archiver.reach(Index(1)).await;
+    let (_listeners, addresses, archiver) = archive(&nodes, &directory).await;
     let client = admin(&addresses);
     client.noop_write(vec![0; 256 << 10].into()).await.unwrap();
     archiver.reach(write(&nodes[0]).await.0).await;
@@ -435,9 +441,7 @@ async fn backlog_larger_than_queue_is_archived_without_gap() {
     let setup = ClusterSetup::<Raft>::new("sums", [1]).config(config);
     let directory = setup.directory("archive");
     let nodes = [setup.start_node(1, Sum::default())];
-    let (_listeners, addresses) = listen(&nodes).await;
-    let archiver = Running::start(&directory, &addresses).await;
-    archiver.reach(Index(1)).await;
+    let (_listeners, addresses, archiver) = archive(&nodes, &directory).await;
     archiver.stop().await;
     let client = admin(&addresses);
     for _ in 0..160 {

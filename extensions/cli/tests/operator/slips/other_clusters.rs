@@ -30,6 +30,19 @@ fn join(sources: &Sources, directory: &str, id: u64, network: &TcpNetwork) -> No
         .unwrap()
 }
 
+/// Restores both nodes, and starts only node 1.
+async fn start_first() -> (Sources, TcpNetwork, Node<Jobs>) {
+    let sources = restore_each_alone().await;
+    let network = TcpNetwork::new([1, 2]);
+    let first = join(&sources, "new-1", 1, &network);
+    (sources, network, first)
+}
+
+async fn add_second(first: &Node<Jobs>, network: &TcpNetwork) {
+    let address = network.address(2).to_string();
+    eventually("a learner", async || first.add_learner(2, &address).await).await;
+}
+
 async fn wait_for_mismatch(node: &Node<Jobs>, is_expected: bool) {
     eventually("a change of the problem", async || {
         let problems = node.health().await.problems;
@@ -47,19 +60,15 @@ async fn apply_remedy(sources: &Sources, [first, second]: [Node<Jobs>; 2], netwo
     let second = join(sources, "empty", 2, network);
     wait_for_mismatch(&first, false).await;
     assert_eq!(numbers(&first).await, NUMBERS);
-    let address = network.address(2).to_string();
-    eventually("a learner", async || first.add_learner(2, &address).await).await;
+    add_second(&first, network).await;
     assert_eq!(numbers(&second).await, NUMBERS);
     stop([first, second]).await;
 }
 
 #[tokio::test]
 async fn restored_node_that_is_added_to_running_cluster_stays_apart() {
-    let sources = restore_each_alone().await;
-    let network = TcpNetwork::new([1, 2]);
-    let first = join(&sources, "new-1", 1, &network);
-    let address = network.address(2).to_string();
-    eventually("a learner", async || first.add_learner(2, &address).await).await;
+    let (sources, network, first) = start_first().await;
+    add_second(&first, &network).await;
     // Nothing proves that both restores have the same state.
     let second = join(&sources, "new-2", 2, &network);
     wait_for_mismatch(&second, true).await;
@@ -73,9 +82,7 @@ async fn restored_node_that_is_added_to_running_cluster_stays_apart() {
 
 #[tokio::test]
 async fn restored_node_that_meets_running_cluster_does_not_bootstrap() {
-    let sources = restore_each_alone().await;
-    let network = TcpNetwork::new([1, 2]);
-    let first = join(&sources, "new-1", 1, &network);
+    let (sources, network, first) = start_first().await;
     assert_eq!(numbers(&first).await, NUMBERS);
     let second = join(&sources, "new-2", 2, &network);
     wait_for_mismatch(&first, true).await;

@@ -198,10 +198,18 @@ async fn check_row<S: Service + Queryable>(procedure: Procedure, step: usize) {
     }
 }
 
-/// Defines a test for each row: the procedure, the state machine, and the distance between the
-/// file operations at which the command is killed.
+/// Defines two tests for each row, which has a procedure and a pair of test names: in memory, and
+/// on disk. Each name has the distance between the file operations at which the command is killed.
 macro_rules! table {
-    ($($name:ident: $procedure:ident, $state:ty, $step:literal;)*) => {
+    ($($procedure:ident: $in_memory:ident $memory_step:literal, $on_disk:ident $disk_step:literal;)*) => {
+        table! {
+            @tests $(
+                $in_memory: $procedure, Jobs, $memory_step;
+                $on_disk: $procedure, OnDisk<DiskJobs>, $disk_step;
+            )*
+        }
+    };
+    (@tests $($name:ident: $procedure:ident, $state:ty, $step:literal;)*) => {
         $(
             #[tokio::test]
             async fn $name() {
@@ -223,16 +231,10 @@ macro_rules! table {
 }
 
 table! {
-    restore_of_backup_in_memory: RestoreBackup, Jobs, 1;
-    restore_of_backup_on_disk: RestoreBackup, OnDisk<DiskJobs>, 5;
-    restore_of_archive_until_in_memory: RestoreArchiveUntil, Jobs, 5;
-    restore_of_archive_until_on_disk: RestoreArchiveUntil, OnDisk<DiskJobs>, 5;
-    recover_in_memory: Recover, Jobs, 5;
-    recover_on_disk: Recover, OnDisk<DiskJobs>, 1;
-    recover_until_in_memory: RecoverUntil, Jobs, 5;
-    recover_until_on_disk: RecoverUntil, OnDisk<DiskJobs>, 5;
-    replace_in_host_in_memory: ReplaceInHost, Jobs, 5;
-    replace_in_host_on_disk: ReplaceInHost, OnDisk<DiskJobs>, 5;
-    change_engine_in_memory: ChangeEngine, Jobs, 5;
-    change_engine_on_disk: ChangeEngine, OnDisk<DiskJobs>, 5;
+    RestoreBackup: restore_of_backup_in_memory 1, restore_of_backup_on_disk 5;
+    RestoreArchiveUntil: restore_of_archive_until_in_memory 5, restore_of_archive_until_on_disk 5;
+    Recover: recover_in_memory 5, recover_on_disk 1;
+    RecoverUntil: recover_until_in_memory 5, recover_until_on_disk 5;
+    ReplaceInHost: replace_in_host_in_memory 5, replace_in_host_on_disk 5;
+    ChangeEngine: change_engine_in_memory 5, change_engine_on_disk 5;
 }
