@@ -27,6 +27,8 @@ use crate::recovery::backup::{BackupError, BackupInfo};
 const MAGIC: &[u8; 8] = b"QRMBACK\n";
 /// The first bytes of a backup of partitions, whose format `quorate-partitions` defines.
 pub const PARTITIONS_BACKUP_MAGIC: &[u8; 8] = b"QRMPART\n";
+/// The bytes 16 to 19 of a snapshot of etcd, which is a bbolt database.
+const ETCD_SNAPSHOT_MAGIC: &[u8] = &0xED0C_DAED_u32.to_le_bytes();
 const VERSION: u32 = 1;
 /// Size in bytes of the magic, the version and the length.
 const PREAMBLE_BYTES: usize = 16;
@@ -189,6 +191,8 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
                 BackupError::OfPartitions
             } else if preamble.starts_with(MAGIC) {
                 BackupError::OfGroup
+            } else if preamble.get(16..20) == Some(ETCD_SNAPSHOT_MAGIC) {
+                BackupError::OfEtcd
             } else {
                 BackupError::NotABackup
             });

@@ -222,6 +222,8 @@ pub enum BackupError {
     OfPartitions,
     /// The file is a backup of a single group, and not of partitions.
     OfGroup,
+    /// The file is a snapshot of etcd or of `quorate-etcd`.
+    OfEtcd,
 }
 
 impl Explain for BackupError {
@@ -279,6 +281,8 @@ impl Explain for BackupError {
             ),
             Self::OfGroup => Explanation::new("this is a backup of a single group")
                 .with_remedy("use `quorate restore`, or `quorate backup --check`"),
+            Self::OfEtcd => Explanation::new("this is a snapshot of etcd or quorate-etcd")
+                .with_remedy("use `quorate-etcd snapshot restore`, or `etcdctl snapshot status`"),
         }
     }
 }

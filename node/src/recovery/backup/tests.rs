@@ -196,6 +196,14 @@ fn read_foreign_file_or_newer_format_names_cause() {
 }
 
 #[test]
+fn read_etcd_snapshot_names_its_command() {
+    // The header of the first page of a bbolt database, its magic, and its version.
+    let file = b"\0\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\xED\xDA\x0C\xED\x02\0\0\0";
+    let error = read(file).expect_err("a snapshot of etcd").to_string();
+    assert!(error.contains("`quorate-etcd snapshot restore`"), "{error}");
+}
+
+#[test]
 fn display_shows_backup_description() {
     let info = BackupInfo {
         checksum: 0xabc,
