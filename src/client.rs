@@ -62,8 +62,8 @@
 
 #[doc(inline)]
 pub use quorate_client::{
-    ByteStream, ClientAccess, ClientCredentials, Dialer, Endpoint, Extension, ExtensionClient,
-    ExtensionRequest, InProcess, Incoming, IncomingSender, Permission, Remote,
+    ByteStream, ClientAccess, ClientCredentials, ClientSchema, Dialer, Endpoint, Extension,
+    ExtensionClient, ExtensionRequest, InProcess, Incoming, IncomingSender, Permission, Remote,
     Reply as ClientReply, Request as ClientRequest, Secret, WaitingListener, enable_keepalive,
 };
 #[cfg(feature = "tls")]

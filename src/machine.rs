@@ -66,5 +66,5 @@ pub use quorate_consensus_api::Protobuf;
 #[doc(inline)]
 pub use quorate_consensus_api::{
     Failure, Index, LogTime, Member, Payload, PayloadError, Raw, SerdeForm, SerdePayload,
-    SerdeSnapshot, SessionId, Snapshot,
+    SerdeSnapshot, SessionId, Snapshot, TypeSchema,
 };

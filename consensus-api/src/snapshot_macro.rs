@@ -147,6 +147,11 @@ macro_rules! snapshot_with_serde {
             let read = $crate::snapshot_with_serde!(@select read, version, $first $(, $since => $form)*);
             read(from).map(drop)
         }
+
+        fn state_schema(version: u32) -> $crate::TypeSchema {
+            let schema = $crate::snapshot_with_serde!(@select format_schema, version, $first $(, $since => $form)*);
+            schema()
+        }
     };
     (@select $function:ident, $version:ident, $first:ty $(, $since:literal => $form:ty)*) => {{
         let functions = [
@@ -178,6 +183,10 @@ macro_rules! snapshot_with_serde {
             from: &mut dyn ::std::io::Read,
         ) -> ::core::result::Result<(), $crate::Failure> {
             $crate::SerdeSnapshot::<Self>::read_from(from).map(drop)
+        }
+
+        fn state_schema(_version: u32) -> $crate::TypeSchema {
+            <Self as $crate::internal::StateFormat<Self>>::format_schema()
         }
     };
 }

@@ -8,6 +8,7 @@ use quorate_serde_check::round_trip::Format;
 use quorate_serde_check::round_trip::fingerprint::fingerprint;
 use quorate_serde_check::round_trip::mismatch::{CheckError, Mismatch, refusal};
 use quorate_serde_check::round_trip::schema::Schema;
+use quorate_serde_check::{PayloadSchema, TypeSchema};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -111,6 +112,15 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for J
             .map(Self)
             .map_err(|error| PayloadError(error.to_string()))
     }
+
+    fn type_schema() -> TypeSchema {
+        TypeSchema::of::<T>(Format::Json)
+    }
+
+    fn is_known_to(schema: &PayloadSchema, encoded: &[u8]) -> bool {
+        let mut value = serde_json::Deserializer::from_slice(encoded);
+        schema.named().knows_json(&mut value)
+    }
 }
 
 /// Writes `state` as JSON. If the schema check finds a mismatch, first verifies that the state
@@ -172,5 +182,9 @@ where
         let read = serde_json::from_reader::<_, T>(BufReader::new(from));
         read.map(T::into)
             .map_err(|error| Failure(format!("the snapshot does not decode as JSON: {error}")))
+    }
+
+    fn format_schema() -> TypeSchema {
+        TypeSchema::of::<T>(Format::Json)
     }
 }

@@ -6,13 +6,13 @@ use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use postcard::ser_flavors::Flavor;
-use quorate_serde_check::PayloadSchema;
 use quorate_serde_check::round_trip::fingerprint::fingerprint;
 use quorate_serde_check::round_trip::mismatch::{
     Cause, CheckError, CheckErrorKind, Location, Mismatch, refusal,
 };
 use quorate_serde_check::round_trip::schema::Schema;
 use quorate_serde_check::round_trip::{Format, checker};
+use quorate_serde_check::{PayloadSchema, TypeSchema};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -77,11 +77,23 @@ pub trait Payload: Sized + Send + 'static {
         Self::decode(self.into_bytes()?)
     }
 
-    /// Returns the schema of the encoding, by which members check that they can decode each other's
-    /// commands. quorate derives it for serde types. Other implementations keep the default, which
-    /// is an unknown schema.
+    /// Returns the structure of the type, by which a node refuses a program that has changed the
+    /// type. quorate derives it for serde types. Other implementations keep the default, which is
+    /// an unknown schema.
+    fn type_schema() -> TypeSchema {
+        TypeSchema::default()
+    }
+
+    /// Returns the schema by which members check that they can decode each other's commands. Keep
+    /// the default.
     fn schema() -> PayloadSchema {
-        PayloadSchema::default()
+        Self::type_schema().into()
+    }
+
+    /// Returns `false` if the `encoded` value holds an enum variant that `schema` lacks. Keep the
+    /// default.
+    fn is_known_to(schema: &PayloadSchema, encoded: &[u8]) -> bool {
+        schema.knows(encoded)
     }
 }
 
@@ -135,6 +147,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
             format: Format::Postcard,
         };
         decode_equal(&self, &bytes, mismatch)
+    }
+
+    fn type_schema() -> TypeSchema {
+        TypeSchema::of::<Self>(Format::Postcard)
     }
 
     fn schema() -> PayloadSchema {

@@ -83,6 +83,23 @@ pub enum Incompatibility {
         /// The place that records the agreement, such as `entry 7`.
         recorded_in: String,
     },
+    /// The node's program would read the cluster's data as another type than it was written from.
+    #[error(
+        "this program has changed `{type_name}`, the type of its {role}: {edit}. The cluster's data \
+         has the earlier type, as {recorded_in} says; {remedy} (docs/upgrading.md)"
+    )]
+    ChangedType {
+        /// What the type describes: `commands`, `responses` or `state`.
+        role: &'static str,
+        /// The name of the Rust type.
+        type_name: &'static str,
+        /// The change, with the name of the field or the variant.
+        edit: Box<str>,
+        /// The place that records the earlier type, such as `entry 7`.
+        recorded_in: Box<str>,
+        /// The way to make the change safely.
+        remedy: &'static str,
+    },
     /// The node's version of quorate lacks behaviour on which the members have agreed.
     #[error(
         "all members have agreed, as {recorded_in} says, on level {agreed} of quorate, and this \

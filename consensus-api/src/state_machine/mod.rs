@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use self::database::Database;
 use self::outbox::PendingEvents;
-use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
+use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload, TypeSchema};
 
 /// The replicated service: a deterministic state machine that applies the commands of the log.
 ///
@@ -65,7 +65,7 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 /// | keep clients from sending such commands | [`is_internal_command`](Self::is_internal_command) |
 /// | change commands or the state in a [rolling upgrade](#upgrades) | [`machine_version`](Self::machine_version), [`version_needed`](Self::version_needed), [`version_agreed`](Self::version_agreed), [`snapshot_at`](Self::snapshot_at), [`restore_at`](Self::restore_at) |
 /// | keep a counter from repeating its values after a restore | [`cluster_restored`](Self::cluster_restored) |
-/// | detect unreadable snapshots and diverged replicas | [`proofread`](Self::proofread), [`digest`](Self::digest) |
+/// | detect changed types, unreadable snapshots and diverged replicas | [`state_schema`](Self::state_schema), [`proofread`](Self::proofread), [`digest`](Self::digest) |
 /// | persist the state without `DiskStateMachine` | [`applied`](Self::applied), [`cluster_id`](Self::cluster_id), [`set_cluster_id`](Self::set_cluster_id) |
 ///
 /// # Contract
@@ -92,7 +92,7 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload};
 ///   upgraded, the node rejects such commands and names that member.
 /// * Change nothing else about a command: not the order, number or types of its fields. Serde types
 ///   use the `postcard` format, which stores no field or variant names, so `#[serde(default)]` does
-///   not help.
+///   not help. A program with such a change does not start.
 /// * Write the state in its old format until all members can read the new format, with
 ///   [`snapshot_with_serde!`](crate::snapshot_with_serde), or with
 ///   [`snapshot_at`](Self::snapshot_at) and [`restore_at`](Self::restore_at).
@@ -295,6 +295,17 @@ pub trait StateMachine: Send + 'static {
     }
 
     // Detecting faults of the state machine.
+
+    /// Returns the schema of the snapshots of `version`. The cluster stores it, and refuses a
+    /// program that would read those snapshots as another type. The default is an unknown schema,
+    /// which checks nothing.
+    ///
+    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements this method. If your own
+    /// snapshot holds a serde type `T` in postcard, return [`T::type_schema()`](Payload::type_schema).
+    fn state_schema(version: u32) -> TypeSchema {
+        let _ = version;
+        TypeSchema::default()
+    }
 
     /// Verifies a snapshot by restoring it into an empty state machine. The default verifies
     /// nothing.

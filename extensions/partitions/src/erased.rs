@@ -10,6 +10,7 @@ use std::ops::Deref;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use quorate_client::ClientSchema;
 use quorate_consensus_api::{GroupId, Index, Payload, PayloadError, Raw, Time};
 use quorate_node::internal::{AnyNode, AnyNodeInternals, Erased, NodeInternals};
 use quorate_node::{Node, ReadLevel};
@@ -44,6 +45,9 @@ pub(crate) trait PartitionType: Send + Sync {
 
     /// Returns [`Partition::IS_TABLE`].
     fn is_table(&self) -> bool;
+
+    /// Returns the schema of the types that remote clients exchange.
+    fn client_schema(&self) -> ClientSchema;
 
     /// Fails if `bytes` is not a command of the user's state machine.
     fn check_command(&self, bytes: Bytes) -> Result<(), PayloadError>;
@@ -93,6 +97,10 @@ impl<S: Partition> PartitionType for Typed<S> {
 
     fn is_table(&self) -> bool {
         S::IS_TABLE
+    }
+
+    fn client_schema(&self) -> ClientSchema {
+        ClientSchema::of::<S>()
     }
 
     fn check_command(&self, bytes: Bytes) -> Result<(), PayloadError> {

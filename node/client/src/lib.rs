@@ -70,6 +70,7 @@ pub use protocol::groups::GroupStatus;
 pub use protocol::keepalive::enable_keepalive;
 pub use protocol::message::{Reply, Request};
 pub use protocol::permission::Permission;
+pub use protocol::schema::ClientSchema;
 pub use quorate_net::{ByteStream, Dialer, Incoming, IncomingSender, Secret};
 pub use server::access::ClientAccess;
 pub use server::config::ClientListenerConfig;

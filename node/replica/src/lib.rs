@@ -54,6 +54,7 @@ mod reply;
 mod requests;
 mod rollback;
 mod scheduled;
+mod service_schema;
 mod status;
 mod transfer;
 

@@ -414,6 +414,7 @@ impl<E: Engine> Driver<E> {
                 }
                 Feedback::Digest(index, digest) => self.replica.report_digest(now, index, digest),
                 Feedback::Version(version) => self.replica.version_agreed(version),
+                Feedback::Schema(schema) => self.replica.schema_agreed(&schema),
                 Feedback::LogTime(time) => self.replica.log_time_passes(now, time),
                 Feedback::Timer(timer) => {
                     self.replica.set_timer(timer.map(|timer| *timer));

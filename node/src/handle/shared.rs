@@ -13,6 +13,7 @@ use quorate_consensus_api::{
     Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
     SnapshotStorage, StateMachine, StopCause, Time, Timing,
 };
+use quorate_replica::internal::ProgramSchema;
 use quorate_replica::internal::{Marker, NodeConfigInternals, SharedOrigin, UpgradeInternals};
 use quorate_replica::{NodeConfig, Status};
 use quorate_serde_check::PayloadSchema;
@@ -73,9 +74,10 @@ pub(crate) struct Resources {
 pub(crate) struct ServiceType {
     pub(crate) name: &'static str,
     pub(crate) machine_type: TypeId,
-    pub(crate) command_type: TypeId,
     /// Computes the schema of the commands, which is slow.
     pub(crate) command_schema: fn() -> PayloadSchema,
+    /// Computes the schema of the program, given the version of its state machine.
+    pub(crate) program_schema: fn(u32) -> ProgramSchema,
     /// Checks the command of a client, and returns the state machine version that it needs.
     pub(crate) check_command: fn(Bytes) -> Result<u32, Error>,
 }
@@ -85,8 +87,8 @@ impl ServiceType {
         Self {
             name: type_name::<S>(),
             machine_type: TypeId::of::<S>(),
-            command_type: TypeId::of::<S::Command>(),
             command_schema: S::Command::schema,
+            program_schema: ProgramSchema::of::<S>,
             check_command: check_command::<S>,
         }
     }

@@ -1,14 +1,16 @@
 //! [`GroupSetup`]: the resources that a host passes to the node of a group.
 
 use std::any::TypeId;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{ClusterName, GroupId, Membership};
 use quorate_lock::lock;
 use quorate_replica::NodeConfig;
-use quorate_serde_check::PayloadSchema;
+use quorate_replica::internal::ProgramSchema;
 
+use crate::handle::shared::ServiceType;
 use crate::host::conditions::HostConditions;
 use crate::host::group_transport::GroupRegistration;
 use crate::metrics::SlowLineLimit;
@@ -48,7 +50,7 @@ impl GroupSetup {
 pub(crate) struct Interned {
     config: Mutex<Vec<Arc<NodeConfig>>>,
     clusters: Mutex<Vec<(ClusterName, Membership)>>,
-    schemas: Mutex<Vec<(TypeId, Arc<PayloadSchema>)>>,
+    schemas: Mutex<BTreeMap<(TypeId, u32), Arc<ProgramSchema>>>,
 }
 
 impl Interned {
@@ -61,15 +63,12 @@ impl Interned {
         intern(&self.clusters, cluster)
     }
 
-    /// Returns the shared schema of the command type `id`. `compute` runs once for each type.
-    pub(crate) fn schema(&self, id: TypeId, compute: fn() -> PayloadSchema) -> Arc<PayloadSchema> {
+    /// Returns the shared schema of `service`, whose state machine has `version`.
+    pub(crate) fn schema(&self, service: &ServiceType, version: u32) -> Arc<ProgramSchema> {
         let mut known = lock(&self.schemas);
-        if let Some((_, schema)) = known.iter().find(|(known_id, _)| *known_id == id) {
-            return schema.clone();
-        }
-        let new = Arc::new(compute());
-        known.push((id, new.clone()));
-        new
+        let schema = known.entry((service.machine_type, version));
+        let compute = || Arc::new((service.program_schema)(version));
+        schema.or_insert_with(compute).clone()
     }
 }
 

@@ -61,7 +61,9 @@ impl<E: Engine> Parts<E> {
             placement,
             verifies_snapshots,
         } = self;
-        set_command_schema(&mut replica, service, group_setup.as_ref(), &config);
+        if let Some(GroupSetup { interned, .. }) = &group_setup {
+            replica.share_config(interned.config(&config));
+        }
         let identity = replica.identity().clone();
         let origin = replica.shared_origin();
         let group_transport = group_setup
@@ -141,22 +143,6 @@ impl<E: Engine> Parts<E> {
         Ok(NodeShared::new(
             &identity, group, origin, sender, status, &config, resources,
         ))
-    }
-}
-
-/// Gives the replica the schema of its commands. The groups of a host share it, and their options.
-fn set_command_schema<E: Engine, P, R>(
-    replica: &mut Replica<E, P, R>,
-    service: ServiceType,
-    group_setup: Option<&GroupSetup>,
-    config: &NodeConfig,
-) {
-    match group_setup {
-        Some(GroupSetup { interned, .. }) => {
-            let schema = interned.schema(service.command_type, service.command_schema);
-            replica.share_config(interned.config(config), schema);
-        }
-        None => replica.set_command_form((service.command_schema)()),
     }
 }
 

@@ -2,7 +2,7 @@
 //! single member.
 
 use quorate_consensus_api::{
-    Engine, Failure, GroupId, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
+    Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
 };
 use quorate_replica::internal::{AnyApplier, ClusterContinuation};
 use quorate_replica::{ApplyWork, Replica};
@@ -12,6 +12,7 @@ use crate::disk::archive::Checkpoint;
 use crate::handle::shared::ServiceType;
 use crate::recovery::restore::deferred_replay;
 use crate::start::reconcile::is_database_outdated;
+use crate::start::schema::refusal;
 use crate::start_checks::refuse;
 use crate::starting_machine::StartingMachine;
 use crate::worker::fallback_runtime::FallbackRuntime;
@@ -111,14 +112,7 @@ pub(super) fn recover_applier(
                 )
             };
             let restored = restore(&mut applier, snapshots, mark, fallback);
-            restored.map_err(|failure| match applier.incompatibility() {
-                Some(cause) => StartError::Incompatible {
-                    node,
-                    group: GroupId::ZERO,
-                    cause: cause.clone(),
-                },
-                None => refuse(node, problem(failure)),
-            })?
+            restored.map_err(|failure| refusal(&applier, node, Failure(problem(failure))))?
         }
         _ => 0,
     };

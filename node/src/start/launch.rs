@@ -23,6 +23,7 @@ use crate::start::builder::random_u64;
 use crate::start::damaged_snapshot::DamagedSnapshot;
 use crate::start::initial_state::{RecoveredApplier, recover_applier, save_initial_state};
 use crate::start::reconcile::Reconciliation;
+use crate::start::schema::{check_logged_schema, program_schema};
 use crate::start_checks::check_members;
 use crate::starting_machine::StartingMachine;
 use crate::system_clock::SystemClock;
@@ -157,6 +158,10 @@ pub(super) fn launch<E: Engine>(
             &fallback,
         )?,
     };
+    let schema = program_schema(&service, &applier, group_setup.as_ref());
+    if schema.is_known() {
+        check_logged_schema(&mut applier, &recovered.outline, &storage.reader(), node)?;
+    }
     applier.compare_every(config.compare_every_entries);
     if applier.persisted_index().is_some() {
         // After a crash, a state that persists itself must not be ahead of the log.
@@ -175,6 +180,7 @@ pub(super) fn launch<E: Engine>(
         engine: engine.map_or_else(E::Options::default, |options| *options),
     };
     let mut replica = Replica::<E, _, _>::new(start, recovered)?;
+    replica.set_schema(schema, &applier);
     reconciliation.run(&mut replica, &applier)?;
     replica.continue_lineage(group_setup.as_ref().and_then(|setup| setup.lineage));
     replica.set_snapshot_bytes(snapshot_bytes);

@@ -9,3 +9,4 @@ pub(crate) mod host_builder;
 mod initial_state;
 pub(crate) mod launch;
 mod reconcile;
+mod schema;

@@ -10,6 +10,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::{mem, thread};
 
+use bytes::Bytes;
 use futures::channel::mpsc::UnboundedSender;
 use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{
@@ -51,6 +52,8 @@ pub(crate) enum Feedback {
     Digest(Index, u64),
     /// The agreed version has changed, for example by restoring a snapshot.
     Version(ClusterVersion),
+    /// The encoded schema that the members have agreed on has changed.
+    Schema(Bytes),
     /// The log time of a restored snapshot.
     LogTime(LogTime),
     /// The earliest timer of the state machine has changed.
@@ -86,6 +89,8 @@ pub(crate) struct Worker {
     writing_job: Option<JobHandle>,
     /// The last version that was reported.
     version: ClusterVersion,
+    /// The last agreed schema that was reported.
+    schema: Bytes,
     /// The last timer that was reported.
     timer: Option<Box<PendingTimer>>,
     /// Whether the last [`Feedback::Announcement`] had an entry to propose.
@@ -136,6 +141,7 @@ impl Worker {
         } = setup;
         let (owner_sender, owner) = watch::channel(());
         let version = applier.cluster_version();
+        let schema = applier.agreed_schema().clone();
         let writing = None;
         let failed = false;
         let mut worker = Self {
@@ -147,6 +153,7 @@ impl Worker {
             writing,
             writing_job: None,
             version,
+            schema,
             timer: None,
             is_announcing: false,
             node,
@@ -244,6 +251,12 @@ impl Worker {
                 if version != self.version {
                     self.version = version;
                     feedback.push(Feedback::Version(version));
+                }
+                // The applier replaces its schema as a whole, so the address identifies it.
+                let schema = self.applier.agreed_schema();
+                if !std::ptr::eq(&**schema, &*self.schema) {
+                    self.schema = schema.clone();
+                    feedback.push(Feedback::Schema(schema.clone()));
                 }
                 feedback.extend(self.applier.take_statistics().map(Feedback::Statistics));
                 // Report progress last, because the replica may count as idle afterwards.
@@ -366,9 +379,9 @@ impl Worker {
             ApplyWork::Entry { entry, mut tickets } => {
                 release_budget(&mut tickets);
                 if entry.index <= self.applier.applied() {
-                    // The restored snapshot was newer than the requested snapshot, and includes
-                    // this entry.
-                    return Ok(());
+                    // The database has this entry, or the restored snapshot was newer than the
+                    // requested snapshot.
+                    return self.applier.skip(&entry);
                 }
                 if tickets.is_empty() {
                     return self.applier.apply(&entry, &mut ReplySink::default());

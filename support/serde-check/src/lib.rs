@@ -3,6 +3,7 @@
 //! | item | purpose |
 //! |---|---|
 //! | [`round_trip`] | rejects a value that would not decode to the value that was encoded |
+//! | [`TypeSchema`] | lists the edits that a type has had since another program derived its schema |
 //! | [`PayloadSchema`] | tells whether two programs can decode each other's commands |
 //! | [`canonical`] | computes a digest that does not depend on hash order |
 //!
@@ -30,5 +31,7 @@
 pub mod canonical;
 mod payload_schema;
 pub mod round_trip;
+mod type_schema;
 
 pub use payload_schema::{PayloadSchema, Reads};
+pub use type_schema::{Edit, EditKind, TypeSchema};

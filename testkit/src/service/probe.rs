@@ -16,7 +16,7 @@ use quorate_consensus_api::internal::database::{
 use quorate_consensus_api::{
     ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, StateMachine,
 };
-use quorate_serde_check::PayloadSchema;
+use quorate_serde_check::{PayloadSchema, TypeSchema};
 
 use super::Program;
 use super::drive::Drive;
@@ -57,8 +57,17 @@ impl<C: Payload> Payload for Tagged<C> {
         })
     }
 
+    fn type_schema() -> TypeSchema {
+        C::type_schema()
+    }
+
     fn schema() -> PayloadSchema {
         C::schema()
+    }
+
+    fn is_known_to(schema: &PayloadSchema, encoded: &[u8]) -> bool {
+        let command = encoded.get(size_of::<u8>() + size_of::<u64>()..);
+        command.is_none_or(|command| C::is_known_to(schema, command))
     }
 }
 
@@ -256,6 +265,10 @@ impl<S: StateMachine> StateMachine for Probe<S> {
 
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         S::proofread(version, from)
+    }
+
+    fn state_schema(version: u32) -> TypeSchema {
+        S::state_schema(version)
     }
 
     fn applied(&self) -> Option<Index> {

@@ -24,6 +24,20 @@ macro_rules! jobs_with {
     };
 }
 
+/// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
+macro_rules! on_engine {
+    ($name:ident, $engine:ty, $($test:ident,)+) => {
+        mod $name {
+            $(#[test]
+            fn $test() {
+                quorate_tests::in_time(180, super::$test::<$engine>());
+            })+
+        }
+    };
+}
+
+#[cfg(all(feature = "json", feature = "client"))]
+mod changed_types;
 mod finalize;
 mod initial_state;
 mod migration;
@@ -64,18 +78,6 @@ use self::nested_enums::nested_enum_may_grow_but_not_change;
 use self::unversioned::{
     appended_variant_is_refused_until_all_members_know_it, command_undecodable_by_peers_is_refused,
 };
-
-/// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
-macro_rules! on_engine {
-    ($name:ident, $engine:ty, $($test:ident,)+) => {
-        mod $name {
-            $(#[test]
-            fn $test() {
-                quorate_tests::in_time(180, super::$test::<$engine>());
-            })+
-        }
-    };
-}
 
 quorate_tests::on_every_engine! { on_engine:
     new_command_is_refused_until_last_member_is_upgraded,

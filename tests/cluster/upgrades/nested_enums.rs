@@ -4,6 +4,7 @@ use std::marker::PhantomData;
 
 use quorate::engine::Engine;
 use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
+use quorate_tests::nodes::wait_for_agreed_version;
 use quorate_tests::stop;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -61,11 +62,9 @@ fn job<D>(due: D) -> (String, Option<D>) {
 /// variant.
 pub(crate) async fn nested_enum_may_grow_but_not_change<E: Engine>() {
     let setup = on_files::<E>();
-    let [one, two, three] = [1, 2, 3].map(|id| setup.start_node(id, none::<Due>()));
-    assert_eq!(three.propose(job(Due::Now)).await, Ok(1));
-    three.shutdown().await;
-
+    let [one, two] = [1, 2].map(|id| setup.start_node(id, none::<Due>()));
     let three = setup.start_node(3, none::<Changed>());
+    wait_for_agreed_version([&three]).await;
     for due in [Changed::Within { hours: 300 }, Changed::Now] {
         let why = refused(&three, job(due)).await;
         assert!(
@@ -75,6 +74,7 @@ pub(crate) async fn nested_enum_may_grow_but_not_change<E: Engine>() {
     }
     three.shutdown().await;
 
+    assert_eq!(one.propose(job(Due::Now)).await, Ok(1));
     let three = setup.start_node(3, none::<Longer>());
     assert!(
         refused(&three, job(Longer::Never))

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use quorate::engine::Engine;
 use quorate::{Error, Node, StateMachine};
 use quorate_serde_check::PayloadSchema;
-use quorate_tests::nodes::wait_until_stopped;
+use quorate_tests::nodes::{wait_for_agreed_version, wait_until_stopped};
 use quorate_tests::stop;
 use quorate_tests::wait::eventually;
 use tokio::time::timeout;
@@ -56,15 +56,13 @@ pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command
     }
 }
 
-/// Without the refusal, two members would stop permanently at the third member's command.
+/// Members that have never run the same program have no agreed schema. Without the refusal, two
+/// members would stop permanently at the third member's command.
 pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
     let setup = on_files::<E>();
-    let [one, two, three] = setup.start(first::Jobs::default).into_nodes();
-    assert_eq!(three.propose(add("a")).await, Ok(1));
-    three.take_snapshot().await.unwrap();
-    three.shutdown().await;
-
+    let [one, two] = [1, 2].map(|id| version_0(&setup, id));
     let three = setup.start_node(3, longer::Jobs::default());
+    wait_for_agreed_version([&three]).await;
     let why = refused(
         &three,
         longer::Command::Add {
@@ -78,14 +76,14 @@ pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
         "{why}"
     );
     assert!(why.contains("start the same program here"), "{why}");
-    for (node, count) in [(&one, 2), (&two, 3)] {
+    for (node, count) in [(&one, 1), (&two, 2)] {
         assert_eq!(node.propose(add("c")).await, Ok(count));
     }
     // Node 3 cannot decode the commands of the other members either.
     wait_until_stopped(&three).await;
     three.shutdown().await;
     let three = version_0(&setup, 3);
-    assert_eq!(three.propose(add("d")).await, Ok(4));
+    assert_eq!(three.propose(add("d")).await, Ok(3));
     stop([one, two, three]).await;
 }
 

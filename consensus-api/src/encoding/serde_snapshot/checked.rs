@@ -4,6 +4,7 @@ use std::any::type_name;
 use std::io::{self, BufWriter, Read, Write};
 
 use postcard::ser_flavors::Flavor;
+use quorate_serde_check::TypeSchema;
 use quorate_serde_check::round_trip::fingerprint::fingerprint;
 use quorate_serde_check::round_trip::mismatch::{CheckError, Mismatch, refusal};
 use quorate_serde_check::round_trip::schema::Schema;
@@ -28,6 +29,11 @@ pub trait StateFormat<S> {
     /// # Errors
     /// Returns [`Failure`] if the bytes are not in this format.
     fn read(from: &mut dyn Read) -> Result<S, Failure>;
+
+    /// Returns the schema of this format, which is unknown by default.
+    fn format_schema() -> TypeSchema {
+        TypeSchema::default()
+    }
 }
 
 impl<S, T> StateFormat<S> for T
@@ -41,6 +47,10 @@ where
 
     fn read(from: &mut dyn Read) -> Result<S, Failure> {
         SerdeSnapshot::<T>::read_from(from).map(T::into)
+    }
+
+    fn format_schema() -> TypeSchema {
+        TypeSchema::of::<T>(Format::Postcard)
     }
 }
 

@@ -130,3 +130,33 @@ fn snapshot_at_json_version_writes_json_and_accepts_added_field() {
     restored.restore(&mut &br#"{"sum":7}"#[..]).unwrap();
     assert_eq!(restored, Counter { sum: 7, added: 0 });
 }
+
+#[test]
+fn json_variant_that_schema_lacks_is_found_at_any_depth() {
+    #[derive(Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+    enum Old {
+        Unit,
+        Nested { inner: Option<Vec<(u8, Old)>> },
+        Keyed(BTreeMap<Old, String>),
+    }
+    let schema = Json::<Old>::schema();
+    for (value, is_known) in [
+        (json!("Unit"), true),
+        (json!("New"), false),
+        (json!({"New": 1}), false),
+        (
+            json!({"Nested": {"inner": [[1, "Unit"]], "added": "New"}}),
+            true,
+        ),
+        (
+            json!({"Nested": {"inner": [[1, "Unit"], [2, "New"]]}}),
+            false,
+        ),
+        (json!({"Keyed": {"Unit": "New"}}), true),
+        (json!({"Keyed": {"New": "Unit"}}), false),
+    ] {
+        let bytes = value.to_string();
+        let result = Json::<Old>::is_known_to(&schema, bytes.as_bytes());
+        assert_eq!(result, is_known, "{value}");
+    }
+}

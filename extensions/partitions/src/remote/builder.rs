@@ -4,7 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use quorate_client::{ClientCredentials, ExtensionClient};
+use quorate_client::{ClientCredentials, ClientSchema, ExtensionClient};
 use quorate_consensus_api::Clock;
 use quorate_node::SystemClock;
 
@@ -70,8 +70,9 @@ impl<S: Partition> RemoteBuilder<S> {
     /// Fetches the map from the first host that responds. Needs a tokio runtime.
     ///
     /// # Errors
-    /// [`Error::Refused`] if an option is invalid, or if every address rejects this client, for
-    /// example because of a wrong secret. [`Error::Unavailable`] if no host responds within
+    /// [`Error::Refused`] if an option is invalid, if the types of `S` conflict with those of the
+    /// hosts, or if every address rejects this client, for example because of a wrong secret.
+    /// [`Error::Unavailable`] if no host responds within
     /// [`request_timeout`](RemoteConfig#structfield.request_timeout).
     pub async fn connect(self) -> Result<RemotePartitions<S>, Error> {
         let Self {
@@ -100,6 +101,8 @@ impl<S: Partition> RemoteBuilder<S> {
             })?;
         let mut client =
             RemotePartitions::connect(connector, &addresses, clock, config, client_id).await?;
+        let schema = ClientSchema::of::<S>();
+        client.dispatcher().check_schema(&schema).await?;
         client.admin = Some(admin);
         Ok(client)
     }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
+use quorate_client::ClientSchema;
 use quorate_consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
 use quorate_lock::lock;
 use quorate_retry::{Backoff, FailureKind, Retry, RetrySafety};
@@ -109,6 +110,16 @@ impl Dispatcher {
                 Error::unavailable(reason),
             )
             .await?;
+        }
+    }
+
+    /// Checks the types of this client against those of a host.
+    pub(crate) async fn check_schema(&self, schema: &ClientSchema) -> Result<(), Error> {
+        let mut attempts = self.attempts(&Operation::Schema, Time::MAX);
+        match self.send(None, Operation::Schema, &mut attempts).await {
+            Ok(of_host) => Ok(schema.check(&of_host)?),
+            Err(Error::Refused { .. }) => Ok(()), // a host of release 0.1.3
+            Err(error) => Err(error),
         }
     }
 

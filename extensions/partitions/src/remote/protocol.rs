@@ -52,13 +52,16 @@ pub(crate) enum Operation {
     /// Runs [`ClientPolicy::call`](crate::ClientPolicy::call) on the host that receives the
     /// request.
     Call(Bytes),
+    /// Requests the host's [`ClientSchema`](quorate_client::ClientSchema). A host of release 0.1.3
+    /// refuses the request.
+    Schema,
 }
 
 impl Operation {
     /// Returns the size of the user's command or query in bytes.
     pub(crate) fn payload_bytes(&self) -> usize {
         match self {
-            Self::Describe { .. } | Self::Addresses => 0,
+            Self::Describe { .. } | Self::Addresses | Self::Schema => 0,
             Self::Query { query: payload, .. }
             | Self::Command(payload)
             | Self::Call(payload)

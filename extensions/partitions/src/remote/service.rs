@@ -106,6 +106,10 @@ impl Service {
                 encoded(&self.describe(cluster, known_epoch, granted).await?, false)
             }
             Operation::Addresses => encoded(&self.addresses().await, false),
+            Operation::Schema => {
+                let partition_type = self.partitions.context().partition_type;
+                Ok(partition_type.client_schema().encode())
+            }
             Operation::Query {
                 is_stale,
                 span,
@@ -197,9 +201,10 @@ impl Extension for Service {
 
     fn permission(&self, request: &Request) -> Permission {
         match &request.operation {
-            Operation::Describe { .. } | Operation::Addresses | Operation::Query { .. } => {
-                Permission::Read
-            }
+            Operation::Describe { .. }
+            | Operation::Addresses
+            | Operation::Schema
+            | Operation::Query { .. } => Permission::Read,
             Operation::Command(command) => self.permission_of(command),
             // The partition stores a record of the command, whatever the command does.
             Operation::CommandOnce { command, .. } => {

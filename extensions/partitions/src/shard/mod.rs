@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use quorate_consensus_api::internal::database::Database;
 use quorate_consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
+use quorate_serde_check::TypeSchema;
 
 use crate::mutation::mutated;
 use crate::partition::Partition;
@@ -200,6 +201,10 @@ impl<S: Partition> StateMachine for Shard<S> {
 
     fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         snapshot::proofread::<S>(version, from)
+    }
+
+    fn state_schema(version: u32) -> TypeSchema {
+        S::state_schema(version)
     }
 
     /// Returns true during a split or an import, because the state is restored in a single call,

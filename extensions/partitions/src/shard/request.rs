@@ -8,7 +8,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_consensus_api::{Payload, PayloadError};
-use quorate_serde_check::PayloadSchema;
+use quorate_serde_check::{PayloadSchema, TypeSchema};
 
 use crate::error::Error;
 use crate::partition::Partition;
@@ -176,8 +176,23 @@ impl<C: Payload> Payload for ShardCommand<C> {
         self.bytes
     }
 
+    fn type_schema() -> TypeSchema {
+        C::type_schema()
+    }
+
     fn schema() -> PayloadSchema {
         C::schema()
+    }
+
+    fn is_known_to(schema: &PayloadSchema, encoded: &[u8]) -> bool {
+        let command = match encoded {
+            [USER, command @ ..] => Some(command),
+            [ONCE, rest @ ..] => postcard::take_from_bytes::<RequestId>(rest)
+                .ok()
+                .map(|(_, command)| command),
+            _ => None,
+        };
+        command.is_none_or(|command| C::is_known_to(schema, command))
     }
 }
 
@@ -277,5 +292,9 @@ impl<T: Payload> Payload for Reply<T> {
             Ok(KEYS_SEPARATED) if bytes.is_empty() => Ok(Self::KeysSeparated),
             _ => Err(unknown_kind()),
         }
+    }
+
+    fn type_schema() -> TypeSchema {
+        T::type_schema()
     }
 }

@@ -9,10 +9,13 @@ use bytes::Bytes;
 use quorate_consensus_api::Error;
 use quorate_lock::lock;
 use quorate_net::{ByteStream, Reader, Socket, Writer};
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, OnceCell, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
+use crate::protocol::admin_call::AdminCall;
 use crate::protocol::cancellation;
+use crate::protocol::message::Reply;
+use crate::protocol::schema::ClientSchema;
 use crate::protocol::stream::{read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX, ReplyFrame};
 
@@ -45,6 +48,10 @@ pub(crate) struct Connection {
     last_number: AtomicU64,
     frames: mpsc::Sender<Bytes>,
     in_flight: Arc<InFlight>,
+    /// The member's response to the request for its schema.
+    member_schema: OnceCell<Bytes>,
+    /// The last client schema that has matched the member's schema.
+    checked: Mutex<Option<Arc<ClientSchema>>>,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -79,12 +86,40 @@ impl Connection {
             last_number: AtomicU64::new(0),
             frames,
             in_flight,
+            member_schema: OnceCell::new(),
+            checked: Mutex::new(None),
             tasks: [writing, reading],
         }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
         self.frames.is_closed() || lock(&self.in_flight.replies).is_none()
+    }
+
+    /// Checks the types of a client against those of the member. Only the first check of a
+    /// connection needs a round trip.
+    pub(crate) async fn check_schema(&self, schema: &Arc<ClientSchema>) -> Result<(), Error> {
+        let is_same = |checked: &Arc<_>| Arc::ptr_eq(checked, schema);
+        if !schema.is_known() || lock(&self.checked).as_ref().is_some_and(is_same) {
+            return Ok(());
+        }
+        let request = || Box::pin(self.request_schema());
+        schema.check(self.member_schema.get_or_try_init(request).await?)?;
+        *lock(&self.checked) = Some(schema.clone());
+        Ok(())
+    }
+
+    /// Returns the member's schema. No error means that a request may have been applied.
+    async fn request_schema(&self) -> Result<Bytes, Error> {
+        let frame = self.ask(&Call::Admin(AdminCall::Schema)).await;
+        match frame.and_then(|frame| frame.result.1) {
+            Ok(Reply::Query(schema)) => Ok(schema),
+            Err(error) if !error.may_have_happened() => Err(error),
+            _ => Err(Error::unreachable(
+                &self.address,
+                "it did not send its schema",
+            )),
+        }
     }
 
     /// Sends a call and waits for its reply.

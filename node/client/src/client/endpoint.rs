@@ -8,6 +8,7 @@ use quorate_consensus_api::{Error, NodeId, Queryable, SessionOp};
 use quorate_node::Node;
 
 use crate::protocol::message::{Reply, Request};
+use crate::protocol::schema::ClientSchema;
 use crate::query::run_query;
 
 /// A client's channel to a member. If a request may have been applied although its reply was lost,
@@ -20,6 +21,21 @@ pub trait Endpoint: Send + Sync + 'static {
     /// # Errors
     /// The [`Error`] of this attempt.
     async fn ask(&self, request: Request) -> Result<Reply, Error>;
+
+    /// Sends a request of a client with the types of `schema`. The default calls
+    /// [`ask`](Self::ask). [`Remote`](crate::Remote) first compares `schema` with the member's
+    /// schema, so an endpoint that wraps it should forward this method.
+    ///
+    /// # Errors
+    /// The errors of [`ask`](Self::ask), and of [`ClientSchema::check`].
+    async fn ask_checked(
+        &self,
+        request: Request,
+        schema: &Arc<ClientSchema>,
+    ) -> Result<Reply, Error> {
+        let _ = schema;
+        self.ask(request).await
+    }
 
     /// Returns the leader, as far as this endpoint knows.
     fn leader(&self) -> Option<NodeId>;

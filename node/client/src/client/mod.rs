@@ -46,6 +46,7 @@ use crate::client::members::{MemberEndpoint, Members, keyed};
 use crate::client::remote::Remote;
 use crate::client::session::{SequenceGuard, Session};
 use crate::protocol::message::{Reply, Request, encode};
+use crate::protocol::schema::ClientSchema;
 
 /// The error of an attempt without a reply.
 const UNANSWERED: Error = Error::outcome_unknown(NO_RESPONSE);
@@ -85,6 +86,7 @@ struct Shared {
     /// The source of `members`, unless the user maintains the list.
     following: SyncMutex<Option<Following>>,
     config: ClientConfig,
+    schema: Arc<ClientSchema>,
     /// The validation error of `config` or of the addresses. Every request fails with this error.
     config_error: Option<String>,
     /// Number of reads so far, which selects the member for the next read.
@@ -131,7 +133,7 @@ impl<S: Queryable> Client<S> {
     ) -> Self {
         let addresses: Vec<String> = addresses.into_iter().map(Into::into).collect();
         let credentials = credentials.into();
-        let mut shared = Shared::new(Members::new([]), config);
+        let mut shared = Shared::new(Members::new([]), config, ClientSchema::of::<S>());
         shared.config_error = shared
             .config_error
             .or_else(|| address_error(&addresses, &credentials));
@@ -167,7 +169,11 @@ impl<S: Queryable> Client<S> {
         config: ClientConfig,
     ) -> Self {
         Self {
-            shared: Arc::new(Shared::new(Members::new(keyed(members)), config)),
+            shared: Arc::new(Shared::new(
+                Members::new(keyed(members)),
+                config,
+                ClientSchema::of::<S>(),
+            )),
             machine: PhantomData,
         }
     }
@@ -274,8 +280,9 @@ impl Shared {
 }
 
 impl Shared {
-    fn new(members: Members, config: ClientConfig) -> Self {
+    fn new(members: Members, config: ClientConfig, schema: ClientSchema) -> Self {
         Self {
+            schema: Arc::new(schema),
             members,
             following: SyncMutex::new(None),
             config_error: config.check().err().map(|error| error.to_string()),
@@ -536,7 +543,7 @@ impl Shared {
     ) -> Result<Reply, Error> {
         let (id, endpoint) = member;
         let began = self.members.now();
-        let result = timeout(limit, endpoint.ask(request.clone())).await;
+        let result = timeout(limit, endpoint.ask_checked(request.clone(), &self.schema)).await;
         let reply = result.unwrap_or(Err(UNANSWERED));
         self.members
             .record_attempt(*id, began, reply.as_ref().err());

@@ -19,6 +19,7 @@ use crate::client::identity::ClusterBinding;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::message::{Reply, Request};
+use crate::protocol::schema::ClientSchema;
 use crate::protocol::wire::{Call, Destination};
 
 /// The [`Endpoint`] of a member's client listener, over TCP or a [custom
@@ -368,6 +369,15 @@ impl Remote {
 
     /// Sends a request or an admin call and waits for the reply.
     pub(crate) async fn call(&self, call: &Call) -> Result<Reply, Error> {
+        self.call_checked(call, None).await
+    }
+
+    /// Sends a call, unless the member's types conflict with `schema`.
+    async fn call_checked(
+        &self,
+        call: &Call,
+        schema: Option<&Arc<ClientSchema>>,
+    ) -> Result<Reply, Error> {
         if let Some(problem) = &self.address_error {
             return Err(Error::Refused {
                 reason: problem.clone(),
@@ -380,6 +390,12 @@ impl Remote {
             error
         };
         let connection = self.connection().await.map_err(clear_reason)?;
+        if let Some(schema) = schema {
+            connection
+                .check_schema(schema)
+                .await
+                .map_err(clear_reason)?;
+        }
         let frame = connection.ask(call).await.map_err(clear_reason)?;
         let (leader, reply) = frame.result;
         *lock(&self.leader) = leader;
@@ -463,6 +479,14 @@ impl RemoteInner {
 impl Endpoint for Remote {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
         self.call(&request.into()).await
+    }
+
+    async fn ask_checked(
+        &self,
+        request: Request,
+        schema: &Arc<ClientSchema>,
+    ) -> Result<Reply, Error> {
+        self.call_checked(&request.into(), Some(schema)).await
     }
 
     fn leader(&self) -> Option<NodeId> {

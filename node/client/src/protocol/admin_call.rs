@@ -12,6 +12,9 @@ use crate::protocol::wire::WireError;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum AdminCall {
     Status,
+    /// Requests the member's [`ClientSchema`](crate::ClientSchema). The call is a `Status` with a
+    /// further field, so release 0.1.3 responds with its status.
+    Schema,
     Members,
     AddLearner {
         node: NodeId,
@@ -117,6 +120,7 @@ impl AdminCall {
         matches!(
             self,
             Self::Status
+                | Self::Schema
                 | Self::Members
                 | Self::Groups
                 | Self::NoopRead
@@ -129,7 +133,6 @@ impl AdminCall {
 
 // After its kind, every call has an optional node of a fixed size.
 wire!(enum AdminCall {
-    1 + NoNode => Status {},
     2 + NoNode => Members {},
     3 => AddLearner { node as RequiredNode, address as Address },
     4 => Promote { node as RequiredNode },
@@ -148,6 +151,15 @@ wire!(enum AdminCall {
     22 + NoNode => ReportArchive { cluster, report, progress as Progress },
     23 + NoNode => ForgetArchives {},
 } put(out) {
+    Self::Status => {
+        NoNode::put(&(), out);
+        1
+    }
+    Self::Schema => {
+        NoNode::put(&(), out);
+        SCHEMA.put(out);
+        1
+    }
     Self::Remove { node, forced } => {
         RequiredNode::put(node, out);
         if *forced { 6 } else { 5 }
@@ -166,6 +178,10 @@ wire!(enum AdminCall {
         17
     }
 } take(from) {
+    1 => {
+        NoNode::take(from)?;
+        if u8::take(from) == Ok(SCHEMA) { Self::Schema } else { Self::Status }
+    },
     kind @ (5 | 6) => Self::Remove { node: RequiredNode::take(from)?, forced: kind == 6 },
     kind @ (10 | 11) => {
         NoNode::take(from)?;
@@ -176,6 +192,9 @@ wire!(enum AdminCall {
         if bool::take(from) == Ok(true) { Self::RecentHealth } else { Self::Health }
     }
 });
+
+/// The further field that turns a status call into a request for the schema.
+const SCHEMA: u8 = 12;
 
 /// The flag and the ID of the optional node, in a call that does not use them.
 type NoNode = Unused<9>;
@@ -258,6 +277,7 @@ mod tests {
         let address = || "node-7.example:7000".to_owned();
         for call in [
             AdminCall::Status,
+            AdminCall::Schema,
             AdminCall::Members,
             AdminCall::AddLearner {
                 node,

@@ -10,6 +10,7 @@ pub(crate) mod keepalive;
 pub(crate) mod message;
 pub(crate) mod no_group;
 pub(crate) mod permission;
+pub(crate) mod schema;
 mod stall;
 pub(crate) mod status;
 pub(crate) mod stream;

@@ -25,7 +25,8 @@
 //!     1  request in a session   the session header (see SessionOp), then the command
 //!     2  query                  u8 level (1 linearizable, 2 lease, 3 at least, 4 stale), u64 index or milliseconds,
 //!                               then the query
-//!     4  admin call             see AdminCall; the reply has the same format as for a query
+//!     4  admin call             see AdminCall; the reply has the same format as for a query.
+//!                               A `Client` requests the member's schema before its first request on a connection
 //!     3  reply                  u8 1 and u64 leader, or u8 0; then
 //!                               u8 1 opened      u64 index of entry, u64 session index, u32 session offset
 //!                               u8 2 response    u64 index of entry, then the response

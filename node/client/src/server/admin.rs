@@ -78,7 +78,7 @@ pub(crate) async fn execute_admin_call(
     caller: Caller<'_>,
 ) -> Result<Bytes, Error> {
     match call {
-        AdminCall::Status => {
+        AdminCall::Status | AdminCall::Schema => {
             let status = status_with_connections(node, host);
             return Ok(status::encode(
                 &status,

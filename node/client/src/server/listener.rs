@@ -33,7 +33,7 @@ use crate::server::connection::{Limits, Service, outgoing};
 use crate::server::extension::{Extension, ExtensionService};
 use crate::server::handshake::{FULL, server_handshake};
 use crate::server::managed_groups::ManagedGroups;
-use crate::server::service::{GroupService, QueryFn, query_fn};
+use crate::server::service::{GroupService, TypedCalls};
 
 /// The server for the clients of a node, or of all groups of a host. Serves requests until it is
 /// [closed](Self::close) or dropped.
@@ -105,7 +105,7 @@ impl ClientListenerConfig {
         self.serve_node(
             incoming.into(),
             &node.erased(),
-            query_fn(node.of_any_engine()),
+            TypedCalls::of(node.of_any_engine()),
             access,
         )
     }
@@ -114,7 +114,7 @@ impl ClientListenerConfig {
         self,
         incoming: Incoming,
         node: &AnyNode,
-        query: QueryFn,
+        typed: TypedCalls,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
         let shared = Shared::new(
@@ -125,7 +125,7 @@ impl ClientListenerConfig {
             access,
             None,
         )?;
-        shared.serve_group(node.clone(), query);
+        shared.serve_group(node.clone(), typed);
         let accepting = shared.listen(incoming);
         let accepting = PortTask::spawn(
             &runtime()?,
@@ -196,7 +196,7 @@ impl ClientListener {
         }
         no_group::check_servable(node.group()).map_err(|reason| Error::Refused { reason })?;
         self.shared
-            .serve_group(node.erased(), query_fn(node.of_any_engine()));
+            .serve_group(node.erased(), TypedCalls::of(node.of_any_engine()));
         Ok(())
     }
 
@@ -327,11 +327,11 @@ impl Shared {
     }
 
     /// Serves the group of `node`, and closes the connections to an earlier node of that group.
-    fn serve_group(&self, node: AnyNode, query: QueryFn) {
+    fn serve_group(&self, node: AnyNode, typed: TypedCalls) {
         let group = node.group();
         let service = Arc::new(GroupService::new(
             node,
-            query,
+            typed,
             self.host.clone(),
             self.limits.clone(),
             self.access.clone(),

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::permission::Permission;
+use crate::protocol::schema::ClientSchema;
 use crate::protocol::wire::{self, Call, OVERHEAD_BYTES};
 use crate::query::run_query;
 use crate::server::access::ClientAccess;
@@ -29,12 +30,27 @@ const NAMES_NO_EXTENSION: &str =
 /// The encoded answer to a query, with its share of the budget for responses.
 type Answered = Result<(Bytes, Option<ResponsePermit>), Error>;
 
-/// Runs an encoded query on a node. No other request needs the type of the state machine.
-pub(crate) type QueryFn =
+/// Runs an encoded query on a node.
+type QueryFn =
     Box<dyn Fn(ReadLevel, Bytes, ResponseBudget) -> BoxFuture<'static, Answered> + Send + Sync>;
 
+/// The functions that need the type of the state machine.
+pub(crate) struct TypedCalls {
+    query: QueryFn,
+    schema: fn() -> ClientSchema,
+}
+
+impl TypedCalls {
+    pub(crate) fn of<S: Queryable>(node: Node<S>) -> Self {
+        Self {
+            query: query_fn(node),
+            schema: ClientSchema::of::<S>,
+        }
+    }
+}
+
 /// Returns the function that runs queries on `node`.
-pub(crate) fn query_fn<S: Queryable>(node: Node<S>) -> QueryFn {
+fn query_fn<S: Queryable>(node: Node<S>) -> QueryFn {
     Box::new(move |level, query, responses| {
         let node = node.clone();
         Box::pin(async move {
@@ -49,7 +65,7 @@ pub(crate) fn query_fn<S: Queryable>(node: Node<S>) -> QueryFn {
 /// Serves the client connections of a group from its local node.
 pub(crate) struct GroupService {
     node: AnyNode,
-    query: QueryFn,
+    typed: TypedCalls,
     /// `None` if the listener was opened on a node.
     host: Option<Arc<dyn AnyHost>>,
     limits: Arc<Limits>,
@@ -66,7 +82,7 @@ impl GroupService {
     /// health checks.
     pub(crate) fn new(
         node: AnyNode,
-        query: QueryFn,
+        typed: TypedCalls,
         host: Option<Arc<dyn AnyHost>>,
         limits: Arc<Limits>,
         access: Arc<ClientAccess>,
@@ -79,7 +95,7 @@ impl GroupService {
             _health_check: node.add_health_check(report),
             shedder: LoadShedder::new(node.request_timeout()),
             node,
-            query,
+            typed,
             host,
             limits,
             access,
@@ -140,7 +156,7 @@ async fn handle_call(
             reason: server.access.denial(caller.permission, required_permission),
         }),
         Call::Request(Request::Query { level, query }) => {
-            let read = (server.query)(level, query, server.limits.responses.clone());
+            let read = (server.typed.query)(level, query, server.limits.responses.clone());
             let result = caller.cancel.guard(read).await.flatten();
             result.map(|(response, permit)| {
                 reserved = permit;
@@ -176,6 +192,7 @@ async fn handle_call(
                 .await
                 .map(|()| Reply::Query(Bytes::new()))
         }
+        Call::Admin(AdminCall::Schema) => Ok(Reply::Query((server.typed.schema)().encode())),
         Call::Admin(AdminCall::RecentHealth) => {
             Ok(Reply::Query(server.recent_health.get(&server.node).await))
         }

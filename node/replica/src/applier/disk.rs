@@ -145,7 +145,7 @@ impl AnyApplier {
         for entries in entries.chunk_by(share_transaction) {
             self.cancellation.check()?;
             let agreement = entries.first().and_then(Agreement::in_entry);
-            let agreed = agreement.map_or_default(|agreement| agreement.version);
+            let agreed = agreement.as_ref().map_or_default(|it| it.version);
             let first = self.applied.next();
             self.in_transaction(self.version.highest(agreed), |applier, transaction| {
                 for entry in entries {

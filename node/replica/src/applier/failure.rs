@@ -57,8 +57,8 @@ impl AnyApplier {
     /// `index`. A database migrates in that transaction, outside of any command.
     #[cold]
     pub(super) fn migration_failed(&mut self, index: Index, version: ClusterVersion) {
-        // A program that is too old needs an upgrade, not a recovery.
-        if self.supported_version.highest(version) == self.supported_version {
+        // A program that is too old, or that has changed a type, needs no recovery.
+        if self.supported_version.covers(version) && self.incompatibility.is_none() {
             self.failed_at
                 .get_or_insert(ChangePosition { index, offset: 0 });
         }

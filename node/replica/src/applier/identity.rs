@@ -12,6 +12,7 @@ use quorate_mutation::mutated;
 use sha2::{Digest, Sha256};
 
 use crate::applier::command_gap::put_commands_end;
+use crate::applier::snapshot_extension::put_schema;
 use crate::applier::{AnyApplier, catch_panic};
 use crate::cluster_version::ClusterVersion;
 use crate::format::snapshot_header::SnapshotHeader;
@@ -147,6 +148,7 @@ impl AnyApplier {
         self.skipped.encode(&mut extension);
         put_commands_end(self.commands_end, &mut extension);
         self.late.encode(&mut extension);
+        put_schema(&self.schema, &mut extension);
         if let Some(point) = &self.restore_point {
             point.put(&mut extension);
         }

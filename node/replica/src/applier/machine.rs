@@ -18,6 +18,7 @@ use quorate_consensus_api::{
 
 use crate::applier::executor::{Executor, InTransaction};
 use crate::applier::verification::Proofread;
+use crate::service_schema::ServiceSchema;
 
 /// The due time of a timer, and its encoded command or the reason why the encoding refuses the
 /// command.
@@ -52,6 +53,9 @@ pub trait AnyMachine: Any + Executor + Send {
 
     /// Returns the function [`StateMachine::proofread`].
     fn proofreader(&self) -> Proofread;
+
+    /// Returns the schema of this program, with the format of its state at `version`.
+    fn schema_at(&self, version: u32) -> ServiceSchema;
 
     /// Returns the earliest timer, unless its command needs a higher version than `version`.
     fn next_timer(&self, version: u32) -> Result<Option<EncodedTimer>, Failure>;
@@ -108,6 +112,10 @@ impl<S: StateMachine> AnyMachine for S {
 
     fn proofreader(&self) -> Proofread {
         S::proofread
+    }
+
+    fn schema_at(&self, version: u32) -> ServiceSchema {
+        ServiceSchema::of::<S>(version)
     }
 
     fn next_timer(&self, version: u32) -> Result<Option<EncodedTimer>, Failure> {

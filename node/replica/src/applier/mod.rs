@@ -15,6 +15,7 @@ pub(crate) mod machine;
 pub(crate) mod point_in_time;
 mod responses;
 mod restore_point;
+mod schema;
 pub(crate) mod sessions;
 pub(crate) mod skipped;
 mod snapshot_extension;
@@ -99,6 +100,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     comparisons: Vec<Comparison>,
     /// The agreed cluster version as of the last applied entry.
     version: ClusterVersion,
+    /// The encoded schema that the members have agreed on, or no bytes.
+    schema: Bytes,
     /// The highest version that this node supports.
     supported_version: ClusterVersion,
     /// The last index that the state machine had persisted at startup, if it persists its own
@@ -154,6 +157,7 @@ impl<S: StateMachine> AnyApplier<S> {
             incompatibility: None,
             cancellation: Cancellation::default(),
             version: ClusterVersion::default(),
+            schema: Bytes::new(),
             supported_version: ClusterVersion::with_machine(machine.machine_version()),
             machine,
             divergence: DivergenceDetector::new(0),
@@ -358,10 +362,13 @@ impl AnyApplier {
         Agreement {
             version,
             cluster_id,
+            schema,
         }: Agreement,
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<(), Failure> {
-        self.check_supported(version, &format!("entry {}", at.index))?;
+        let recorded_in = format!("entry {}", at.index);
+        self.check_supported(version, &recorded_in)?;
+        self.adopt_schema(&schema, &recorded_in)?;
         self.version = self.version.highest(version);
         if let Some(id) = cluster_id {
             self.origin.get_or_init(|| Origin { id, initial: None });
@@ -670,6 +677,7 @@ impl AnyApplier {
             self.accept_origin(origin)?;
         }
         let extension = Extension::decode(&header, mark.index)?;
+        self.adopt_schema(&extension.schema, "the snapshot")?;
         self.snapshot_gap = CommandGap {
             from: extension.commands_end,
             upto: mark.index,
@@ -714,6 +722,7 @@ impl AnyApplier {
             commands_end,
             late,
             restore_point,
+            schema: _,
         } = Extension::decode(header, mark.index)?;
         self.control = control;
         self.skipped = skipped;

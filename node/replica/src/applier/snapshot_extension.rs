@@ -1,6 +1,7 @@
 //! [`Extension`]: the end of a snapshot's header. A writer stored only the parts that it knew, so
 //! any suffix of them may be missing.
 
+use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{ChangePosition, Failure, Index, Wire};
 
 use crate::applier::command_gap::get_commands_end;
@@ -10,12 +11,17 @@ use crate::applier::restore_point::RestorePoint;
 use crate::applier::skipped::Skipped;
 use crate::format::snapshot_header::SnapshotHeader;
 
+/// Precedes the agreed schema. No restore point begins with these bytes.
+const SCHEMA_MARK: &[u8; 8] = b"\xffschema\xff";
+
 /// The decoded extension of a [`SnapshotHeader`].
 pub(crate) struct Extension {
     pub(crate) control: ControlState,
     pub(crate) skipped: Skipped,
     pub(crate) commands_end: ChangePosition,
     pub(crate) late: LateEntries,
+    /// The encoded schema that the members have agreed on, or no bytes.
+    pub(crate) schema: Bytes,
     pub(crate) restore_point: Option<Box<RestorePoint>>,
 }
 
@@ -36,7 +42,24 @@ impl Extension {
             skipped,
             commands_end: get_commands_end(&mut from, index),
             late: LateEntries::decode(&mut from, index, header.time),
+            schema: take_schema(&mut from),
             restore_point: RestorePoint::decode(&mut from),
         })
     }
+}
+
+/// Appends the encoded `schema`, unless it is empty.
+pub(super) fn put_schema(schema: &Bytes, out: &mut BytesMut) {
+    if !schema.is_empty() {
+        out.extend_from_slice(SCHEMA_MARK);
+        schema.put(out);
+    }
+}
+
+fn take_schema(from: &mut Bytes) -> Bytes {
+    if !from.starts_with(SCHEMA_MARK) {
+        return Bytes::new();
+    }
+    *from = from.slice(SCHEMA_MARK.len()..);
+    Bytes::take(from).unwrap_or_default()
 }

@@ -140,6 +140,7 @@ impl AnyApplier {
         let agreement = Agreement {
             version,
             cluster_id: None,
+            schema: Bytes::new(),
         };
         self.in_transaction(version, |applier, transaction| {
             applier.apply_agreement(at, agreement, transaction)

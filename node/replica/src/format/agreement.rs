@@ -8,6 +8,7 @@
 //!  u8        4, in place of the kind of a `SessionOp`
 //!  u32, u32  the version
 //!  16 bytes  the cluster ID, if the version has cluster IDs
+//!  the rest  the agreed schema, if any; only after a cluster ID
 //! ```
 //!
 //! A `Sessions` entry otherwise holds client commands, each prefixed with a `SessionOp`.
@@ -23,11 +24,14 @@ const KIND: u8 = 4;
 const KIND_AT: usize = size_of::<u32>();
 
 /// The content of an entry that agrees on a cluster version.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Agreement {
     pub(crate) version: ClusterVersion,
     /// The ID that a cluster without an ID adopts. `None` if the version has no cluster IDs.
     pub(crate) cluster_id: Option<ClusterId>,
+    /// The encoded schema of the program that all members run, or no bytes. Release 0.1.3 ignores
+    /// it.
+    pub(crate) schema: Bytes,
 }
 
 impl Agreement {
@@ -38,6 +42,7 @@ impl Agreement {
         self.version.put(&mut command);
         if let Some(id) = self.cluster_id {
             id.put(&mut command);
+            command.extend_from_slice(&self.schema);
         }
         let mut body = BytesMut::new();
         command.freeze().put(&mut body);
@@ -52,9 +57,11 @@ impl Agreement {
         }
         let mut fields = entry.body.slice(KIND_AT + 1..);
         let version = ClusterVersion::take(&mut fields).ok()?;
+        let cluster_id = ClusterId::take(&mut fields).ok();
         Some(Self {
             version,
-            cluster_id: ClusterId::take(&mut fields).ok(),
+            cluster_id,
+            schema: cluster_id.map_or_default(|_| fields),
         })
     }
 }
@@ -68,9 +75,15 @@ impl ClusterVersion {
     /// Returns the body of the `Sessions` entry that agrees on this version. A cluster without an
     /// ID adopts the `id` in its first agreement entry.
     pub(crate) fn agreement(self, id: ClusterId) -> Bytes {
+        self.agreement_with_schema(id, Bytes::new())
+    }
+
+    /// Returns the body of an [`agreement`](Self::agreement) that includes the encoded `schema`.
+    pub(crate) fn agreement_with_schema(self, id: ClusterId, schema: Bytes) -> Bytes {
         Agreement {
             version: self,
             cluster_id: self.has_cluster_ids().then_some(id),
+            schema,
         }
         .entry_body()
     }
@@ -114,10 +127,22 @@ mod tests {
                 Agreement::in_entry(&entry(hex(digits))),
                 Some(Agreement {
                     version,
-                    cluster_id
+                    cluster_id,
+                    schema: Bytes::new(),
                 })
             );
         }
+    }
+
+    #[test]
+    fn schema_follows_cluster_id() {
+        let body = version(1, 7).agreement_with_schema(ID, hex("abcd"));
+        let digits = "1b000000 04 01000000 07000000 03030303030303030303030303030303 abcd";
+        assert_eq!(body, hex(digits));
+        assert_eq!(
+            Agreement::in_entry(&entry(body)).unwrap().schema,
+            hex("abcd")
+        );
     }
 
     #[test]

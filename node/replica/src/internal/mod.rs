@@ -48,3 +48,4 @@ pub use crate::reply::{AnyReply, AnyResponse, KeyedReply, ReplySink};
 pub use crate::requests::proposals::APPLY_BEHIND;
 pub use crate::requests::proposals::NODE_STOPPED;
 pub use crate::requests::stage::{Stage, StageObserver};
+pub use crate::service_schema::ProgramSchema;

@@ -72,11 +72,12 @@ impl<O: Clone> WatchedMembers<O> {
         self.request_promotion(effective, cx);
     }
 
-    /// Exchanges versions with the other members, and proposes a new version once all of them run
-    /// it.
+    /// Exchanges versions with the other members, and proposes a new version or schema once all of
+    /// them run it.
     #[cold]
     pub(crate) fn exchange_versions<P, R>(
         &mut self,
+        applied: Index,
         effective: &Membership,
         requests: &mut Requests<P, R>,
         cx: &mut Context,
@@ -87,8 +88,12 @@ impl<O: Clone> WatchedMembers<O> {
         if !is_bootstrapping {
             versions.broadcast_schema_digest(effective, cx);
         }
-        if let Some(version) = versions.exchange(effective, is_bootstrapping, cx) {
-            let body = version.agreement(Origin::proposed_id(&cx.identity));
+        let raised = versions.exchange(effective, is_bootstrapping, cx);
+        let schema = versions.next_schema(raised, applied, effective, cx);
+        if raised.is_some() || schema.is_some() {
+            let version = raised.unwrap_or(versions.agreed);
+            let id = Origin::proposed_id(&cx.identity);
+            let body = version.agreement_with_schema(id, schema.unwrap_or_default());
             requests
                 .proposals
                 .push_internal(cx.now, InternalProposal::Agreement, body);

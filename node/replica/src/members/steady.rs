@@ -100,7 +100,7 @@ impl<O> Members<O> {
             && !self.admin.is_busy()
             && self.stores.refuses_none()
             && self.removal.is_steady()
-            && self.versions.is_steady(effective, cx.identity.node)
+            && self.versions.is_steady(effective, cx)
             && self.peers.is_steady(effective, cx)
     }
 }

@@ -6,6 +6,7 @@
 //! it has a recent report from every member. If a member is downgraded at that moment, the
 //! agreement entry stops it. A member may offer less than it runs: see [`finalize`].
 
+mod agreed_schema;
 mod command_schemas;
 mod finalize;
 
@@ -13,11 +14,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_consensus_api::{Entry, Membership, NodeId, Role, Time};
-use quorate_serde_check::PayloadSchema;
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::context::Context;
-use crate::members::versions::command_schemas::CommandSchemas;
+use crate::members::versions::agreed_schema::SchemaProposal;
+use crate::members::versions::command_schemas::{CommandSchemas, Digests};
 use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
 use crate::message::running_version::RunningVersion;
 
@@ -50,6 +51,8 @@ pub(crate) struct Versions {
     /// Counts changes of [`upgrade`](Self::upgrade).
     changes: u64,
     pub(crate) schemas: CommandSchemas,
+    /// Set while the agreed schema lacks something of this program's schema.
+    schema_proposal: Option<Box<SchemaProposal>>,
 }
 
 /// The state of the version query to another member.
@@ -69,6 +72,8 @@ struct MemberVersion {
     runs: ClusterVersion,
     /// The highest version that the members may agree on without the operator.
     offers: ClusterVersion,
+    /// The digest of the member's service schema, or 0 if that is unknown.
+    service: u32,
 }
 
 impl Versions {
@@ -88,6 +93,7 @@ impl Versions {
             has_no_peers: false,
             changes: 0,
             schemas: CommandSchemas::default(),
+            schema_proposal: None,
         }
     }
 
@@ -116,12 +122,14 @@ impl Versions {
     }
 
     /// Returns whether the schemas were exchanged and match, and no new version is to be agreed on.
-    pub(crate) fn is_steady(&self, members: &Membership, me: NodeId) -> bool {
+    pub(crate) fn is_steady(&self, members: &Membership, cx: &Context) -> bool {
+        let me = cx.identity.node;
         let is_digest_sent =
             self.schemas.is_digest_sent || members.members().all(|member| member == me);
         is_digest_sent
             && !self.is_ahead()
             && !self.schemas.are_mixed()
+            && !self.is_schema_due(self.agreed, members, cx)
             && self.next_deadline() == Time::MAX
     }
 
@@ -185,9 +193,10 @@ impl Versions {
         Some(lowest)
     }
 
-    /// Returns a digest of this node's command schema and version.
+    /// Returns a digest of this node's schema and version.
     pub(crate) fn program_digest(&self) -> u32 {
-        self.schemas.own_digest() ^ self.own.machine ^ self.own.core.reverse_bits()
+        let Digests { grammar, service } = self.schemas.own_digests();
+        grammar ^ service ^ self.own.machine ^ self.own.core.reverse_bits()
     }
 
     /// Returns the response to a forwarded entry whose commands a member cannot decode.
@@ -281,19 +290,23 @@ impl Versions {
             core: running.core_max,
             ..running.version
         };
-        let version = MemberVersion { runs, offers };
-        // Another version of the state machine may have other commands, so its schema is not
-        // compared.
+        let service = running.service;
+        let version = MemberVersion {
+            runs,
+            offers,
+            service,
+        };
+        let digests = Digests {
+            grammar: running.schema,
+            service,
+        };
         let is_same_version = runs.machine == self.own.machine;
-        if self.schemas.record_digest(
-            cx.now,
-            from,
-            if is_same_version { running.schema } else { 0 },
-        ) {
-            cx.send(
-                from,
-                PeerMessage::PayloadSchema(PayloadSchema::clone(self.schemas.own())),
-            );
+        if self
+            .schemas
+            .record_digests(cx.now, from, digests, is_same_version)
+        {
+            let own = self.schemas.own().commands.clone();
+            cx.send(from, PeerMessage::PayloadSchema(own));
         }
         if asks {
             self.send_version(from, false, cx);
@@ -311,10 +324,12 @@ impl Versions {
 
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
+        let Digests { grammar, service } = self.schemas.own_digests();
         let running = RunningVersion {
             version: self.own,
-            schema: self.schemas.own_digest(),
+            schema: grammar,
             core_max: self.own.core,
+            service,
         };
         let message: NodeMessage = PeerMessage::Version {
             version: self.offered(),
@@ -406,14 +421,9 @@ impl Versions {
             return None;
         }
         let me = cx.identity.node;
-        let is_proposer = match cx.engine_status.role {
-            Role::Leader => true,
-            Role::Peer => members.voters().first() == Some(&me),
-            _ => false,
-        };
         let lowest = self.lowest(members, me, cx.now - cx.config.election_timeout_max)?;
         let baseline = self.agreed.highest(ClusterVersion::BASELINE);
-        let version = if is_proposer {
+        let version = if is_proposer(members, cx) {
             baseline.highest(lowest)
         } else if !lowest.covers(ClusterVersion::BASELINE) {
             // Release 0.1.3 supports the baseline without offering it, so as the proposer it would
@@ -427,6 +437,16 @@ impl Versions {
         }
         self.agreeing_until = cx.now + cx.config.request_timeout;
         Some(version)
+    }
+}
+
+/// Returns whether this node proposes agreements: it leads, or is the first voter of a leaderless
+/// engine.
+fn is_proposer(members: &Membership, cx: &Context) -> bool {
+    match cx.engine_status.role {
+        Role::Leader => true,
+        Role::Peer => members.voters().first() == Some(&cx.identity.node),
+        _ => false,
     }
 }
 
@@ -451,6 +471,7 @@ mod tests {
             version: version(offers.core, 1),
             schema: 0,
             core_max: 2,
+            service: 0,
         };
         let members = voters(&[1, 2, 3]);
         for node in [2, 3] {

@@ -8,7 +8,6 @@ use quorate_consensus_api::{
     Effects, Engine, Event, Failure, Generation, Identity, Index, LogSummary, Membership, NodeId,
     Op, Recovered, Setup, SnapshotMark, StartError, StateMachine, Time,
 };
-use quorate_serde_check::PayloadSchema;
 
 use crate::applier::AnyApplier;
 use crate::applier::Applier;
@@ -40,6 +39,7 @@ use crate::requests::Requests;
 use crate::requests::stage::StageObserver;
 use crate::rollback::{RollbackGuard, rollback_error};
 use crate::scheduled::Scheduled;
+use crate::service_schema::ProgramSchema;
 use crate::transfer::SnapshotTransfers;
 
 /// The inputs to [`Replica::new`] besides the recovered log. `O` is the type of the engine's
@@ -288,17 +288,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.versions.own = ClusterVersion::with_machine(machine);
     }
 
-    /// Sets the schema of this node's commands, which is unknown until then.
-    pub fn set_command_form(&mut self, schema: PayloadSchema) {
-        self.members.versions.schemas.set_own(Arc::new(schema));
+    /// Sets the schema of this node's program, which is unknown until then. `applier` knows the
+    /// agreed schema.
+    pub fn set_schema(&mut self, schema: Arc<ProgramSchema>, applier: &AnyApplier) {
+        let versions = &mut self.members.versions;
+        versions.set_schemas(schema, applier.agreed_schema());
     }
 
-    /// Replaces the options and the command schema with equal values that the groups of a host
-    /// share, to save memory.
-    pub fn share_config(&mut self, config: Arc<NodeConfig>, schema: Arc<PayloadSchema>) {
+    /// Replaces the options with an equal value that the groups of a host share, to save memory.
+    pub fn share_config(&mut self, config: Arc<NodeConfig>) {
         self.apply.queue.share_config(config.clone());
         self.cx.config = config;
-        self.members.versions.schemas.set_own(schema);
     }
 
     /// Sets the address at which other nodes reach this node.

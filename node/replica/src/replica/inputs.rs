@@ -182,6 +182,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.store_origin();
     }
 
+    /// Reports the encoded schema that the members have agreed on, as the applier knows it.
+    pub fn schema_agreed(&mut self, schema: &Bytes) {
+        self.members.versions.agree_on_schema(schema);
+    }
+
     /// Reports that an entry or a snapshot has the log time `time`.
     pub fn log_time_passes(&mut self, now: Time, time: LogTime) {
         self.log_clock.observe(now, time);

@@ -181,8 +181,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Exchanges versions with the other members.
     #[cold]
     pub(super) fn exchange_versions(&mut self) {
-        self.members
-            .exchange_versions(self.engine.membership(), &mut self.requests, &mut self.cx);
+        self.members.exchange_versions(
+            self.apply.queue.applied(),
+            self.engine.membership(),
+            &mut self.requests,
+            &mut self.cx,
+        );
     }
 
     /// Proposes the agreement on version `machine` of the state machine, once. The caller must have

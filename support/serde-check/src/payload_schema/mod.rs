@@ -1,10 +1,11 @@
-//! [`PayloadSchema`]: the grammar of a type's postcard encoding, derived from the type alone. With
-//! it, members check whether they can decode each other's commands.
+//! [`PayloadSchema`]: the schema by which members check whether they can decode each other's
+//! commands. It has a [`TypeSchema`], and the grammar of the type's postcard encoding.
 //!
-//! [`recorder`] derives the schema. A schema has neither names nor the grouping of fields into
-//! structs, because the encoding has neither. A newer program may have appended variants to an
-//! enum, so two schemas are compared by their common variants. To find out whether a value holds a
-//! variant that another program lacks, the value's bytes are parsed with that program's schema.
+//! [`recorder`] derives the grammar. It has neither names nor the grouping of fields into structs,
+//! because the encoding has neither. Members and backups of release 0.1.3 have only the grammar. A
+//! newer program may have appended variants to an enum, so two grammars are compared by their common
+//! variants. To find out whether a value holds a variant that another program lacks, the value's
+//! bytes are parsed with that program's grammar.
 
 mod draft;
 mod recorder;
@@ -14,12 +15,26 @@ use std::collections::BTreeSet;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The grammar of a type's postcard encoding, as far as it could be derived.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize, Debug)]
+use crate::round_trip::Format;
+use crate::type_schema::{EditKind, TypeSchema};
+
+/// The schema of a type's encoding, as far as it could be derived.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct PayloadSchema {
     /// The grammar's rules; rule 0 describes the whole value. A rule has one sequence per variant
     /// for an enum, and otherwise a single sequence. An empty rule is unknown.
     rules: Vec<Vec<Sequence>>,
+    named: TypeSchema,
+}
+
+impl From<TypeSchema> for PayloadSchema {
+    /// Returns a schema without a grammar.
+    fn from(named: TypeSchema) -> Self {
+        Self {
+            rules: Vec::new(),
+            named,
+        }
+    }
 }
 
 /// Consecutive parts of an encoding.
@@ -79,39 +94,68 @@ enum ParseStop {
 }
 
 impl PayloadSchema {
-    /// Derives the schema of `T`. For most types this takes well below 1 ms.
-    pub fn of<T: DeserializeOwned>() -> Self {
-        recorder::record::<T>()
+    /// Derives the schema of `T` in postcard. For most types this takes well below 1 ms.
+    pub fn of<T: DeserializeOwned + 'static>() -> Self {
+        Self {
+            named: TypeSchema::of::<T>(Format::Postcard),
+            ..recorder::record::<T>()
+        }
     }
 
-    /// Encodes the schema for sending to other members.
+    /// Returns the part of the schema that has names.
+    pub const fn named(&self) -> &TypeSchema {
+        &self.named
+    }
+
+    /// Encodes the schema. Release 0.1.3 ignores the bytes after the grammar.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).unwrap_or_default()
+        let mut bytes = self.encode_grammar();
+        if self.named.is_known() {
+            bytes.extend(self.named.encode());
+        }
+        bytes
+    }
+
+    fn encode_grammar(&self) -> Vec<u8> {
+        postcard::to_allocvec(&self.rules).unwrap_or_default()
     }
 
     /// Decodes a schema. Returns the unknown schema if only a later version can decode the bytes.
     pub fn decode(bytes: &[u8]) -> Self {
-        postcard::from_bytes(bytes).unwrap_or_default()
+        postcard::take_from_bytes(bytes).map_or_default(|(rules, rest)| Self {
+            rules,
+            named: TypeSchema::decode(rest),
+        })
     }
 
-    /// Returns a checksum that is equal for equal schemas, and 0 for the unknown schema.
+    /// Returns a checksum that is equal for equal grammars, and 0 for the unknown grammar.
     pub fn digest(&self) -> u32 {
         if self.is_known() {
-            crc32c::crc32c(&self.encode()).max(1)
+            crc32c::crc32c(&self.encode_grammar()).max(1)
         } else {
             0
         }
     }
 
-    /// Returns whether at least the first part of the schema is known.
+    /// Returns whether at least the first part of the grammar is known.
     pub fn is_known(&self) -> bool {
         self.rule(0)
             .is_some_and(|value| value[0].first() != Some(&Part::Unknown))
     }
 
     /// Returns which values a program with this schema can decode, of the values written by a
-    /// program with the schema `other`.
+    /// program with the schema `other`. Additional fields in JSON count as readable.
     pub fn reads(&self, other: &Self) -> Reads {
+        let edits = other.named.edits_since(&self.named);
+        let by_names = edits.iter().map(|edit| match edit.kind {
+            EditKind::Breaking => Reads::Nothing,
+            EditKind::AddedVariant => Reads::KnownVariants,
+            EditKind::RemovedVariant | EditKind::AddedField | EditKind::RemovedField => Reads::All,
+        });
+        by_names.fold(self.reads_grammar(other), Reads::min)
+    }
+
+    fn reads_grammar(&self, other: &Self) -> Reads {
         let mut reads = Reads::All;
         let mut seen = BTreeSet::new();
         // Pairs of a reader's rule and a writer's rule that describe the same position.
@@ -135,7 +179,7 @@ impl PayloadSchema {
         reads
     }
 
-    /// Returns `false` if the encoded `value` holds an enum variant that this schema lacks.
+    /// Returns `false` if `value` in postcard holds an enum variant that this schema lacks.
     pub fn knows(&self, mut value: &[u8]) -> bool {
         !matches!(
             self.skip_rule(0, 0, &mut value, 0),

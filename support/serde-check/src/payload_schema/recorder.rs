@@ -1,4 +1,4 @@
-//! [`record`]: derives a type's [`PayloadSchema`] from the calls that the type makes to its
+//! [`record`]: derives the grammar of a [`PayloadSchema`] from the calls that the type makes to its
 //! deserializer.
 //!
 //! The recorder is a deserializer that returns placeholder values and records each request. A value
@@ -88,7 +88,10 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
             draft.give_up(target);
         }
     }
-    let schema = PayloadSchema { rules: draft.rules };
+    let schema = PayloadSchema {
+        rules: draft.rules,
+        ..PayloadSchema::default()
+    };
     if schema.is_known() {
         schema
     } else {

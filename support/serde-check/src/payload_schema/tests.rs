@@ -9,6 +9,7 @@ use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::recorder::record;
 use super::*;
 
 /// Defines a type named `Command` in a block of its own, and evaluates to the type's schema.
@@ -17,7 +18,7 @@ macro_rules! schema_of {
         #[derive(Deserialize)]
         #[allow(dead_code, reason = "only its schema is used")]
         $($definition)+
-        PayloadSchema::of::<Command>()
+        record::<Command>()
     }};
 }
 
@@ -143,10 +144,10 @@ mod inner {
 #[test]
 fn schema_compares_variants_of_nested_enums() {
     use inner::{Command, First, More, Other};
-    let first = PayloadSchema::of::<Command<First>>();
-    let more = PayloadSchema::of::<Command<More>>();
+    let first = record::<Command<First>>();
+    let more = record::<Command<More>>();
     assert_eq!(
-        reads(&first, &PayloadSchema::of::<Command<Other>>()),
+        reads(&first, &record::<Command<Other>>()),
         [Reads::Nothing; 2]
     );
     assert_eq!(reads(&first, &more), [Reads::KnownVariants, Reads::All]);
@@ -194,13 +195,14 @@ fn schema_of_untagged_or_panicking_type_is_unknown() {
                 vec![vec![Part::Enum(1)]],
                 vec![vec![], vec![set, Part::Text], vec![Part::U64]],
             ],
+            ..PayloadSchema::default()
         }
     };
     assert_eq!(reads(&open, &other(false)), [Reads::All; 2]);
     assert_eq!(reads(&open, &other(true)), [Reads::Nothing; 2]);
     assert!(open.knows(&[1, 0, 99, 99]) && !open.knows(&[3]));
-    assert_eq!(PayloadSchema::of::<Untagged>(), PayloadSchema::default());
-    assert_eq!(PayloadSchema::of::<Panics>(), PayloadSchema::default());
+    assert_eq!(record::<Untagged>(), PayloadSchema::default());
+    assert_eq!(record::<Panics>(), PayloadSchema::default());
     assert_eq!(reads(&open, &PayloadSchema::default()), [Reads::All; 2]);
     assert!(PayloadSchema::default().knows(&[1, 2, 3]));
     assert_eq!(
@@ -247,20 +249,17 @@ fn schema_of_recursive_or_large_type_terminates() {
         next: None,
     };
     let deep = tree("a", vec![tree("b", vec![tree("c", vec![])])]);
-    assert!(PayloadSchema::of::<Tree>().is_known());
-    assert!(PayloadSchema::of::<Tree>().knows(&postcard::to_allocvec(&deep).unwrap()));
+    assert!(record::<Tree>().is_known());
+    assert!(record::<Tree>().knows(&postcard::to_allocvec(&deep).unwrap()));
+    assert_eq!(record::<[[[u64; 32]; 32]; 32]>(), PayloadSchema::default());
+    assert!(record::<(NonZeroU32, char)>().is_known());
     assert_eq!(
-        PayloadSchema::of::<[[[u64; 32]; 32]; 32]>(),
-        PayloadSchema::default()
-    );
-    assert!(PayloadSchema::of::<(NonZeroU32, char)>().is_known());
-    assert_eq!(
-        PayloadSchema::of::<Endless>().rules[1],
+        record::<Endless>().rules[1],
         [[Part::Enum(1), Part::Unknown]]
     );
-    assert_eq!(PayloadSchema::of::<Sum>().rules[1].len(), 5);
+    assert_eq!(record::<Sum>().rules[1].len(), 5);
     assert!(
-        !PayloadSchema::of::<Sum>()
+        !record::<Sum>()
             .rules
             .concat()
             .concat()
@@ -290,7 +289,7 @@ fn sums() -> impl Strategy<Value = Sum> {
 proptest! {
     #[test]
     fn skip_own_value_consumes_exactly_its_bytes(sum in sums(), then in any::<u8>()) {
-        let schema = PayloadSchema { rules: PayloadSchema::of::<Sum>().rules };
+        let schema = record::<Sum>();
         let bytes = postcard::to_allocvec(&(sum, then)).unwrap();
         let mut rest = &bytes[..];
         prop_assert!(schema.skip_rule(0, 0, &mut rest, 0).is_ok());
@@ -304,4 +303,16 @@ proptest! {
         let sums = PayloadSchema::of::<Sum>();
         let _ = (schema.knows(&value), sums.knows(&value), reads(&schema, &sums), schema.is_known());
     }
+}
+
+#[test]
+fn names_follow_grammar_and_leave_its_digest_unchanged() {
+    let grammar = record::<Sum>();
+    let schema = PayloadSchema::of::<Sum>();
+    assert_eq!(schema.digest(), grammar.digest());
+    assert_eq!(
+        schema.encode(),
+        [grammar.encode(), schema.named().encode()].concat()
+    );
+    assert_eq!(PayloadSchema::decode(&schema.encode()), schema);
 }

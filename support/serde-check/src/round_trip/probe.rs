@@ -8,8 +8,7 @@
 //!
 //! The recorder in `payload_schema/recorder.rs` also asks a type what it deserializes, but cannot
 //! serve here. It deserializes whole values, so it learns nothing after a field that rejects its
-//! placeholder. It also knows only postcard, and records no names of fields or variants. Its result
-//! is sent to other members and must not change, while the probe's result stays in this process.
+//! placeholder. It also knows only postcard, and records no names of fields or variants.
 
 use std::any::type_name;
 use std::cell::Cell;

@@ -1,9 +1,8 @@
 //! [`Schema`]: the structure that a type's `Deserialize` implementation requests, with the names of
 //! fields and variants.
 //!
-//! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`. In contrast,
-//! [`PayloadSchema`](crate::PayloadSchema) has no names and is sent to other members, so its
-//! recording must not change.
+//! A `Schema` is local to the process, and checks `Serialize` against `Deserialize`.
+//! [`TypeSchema`](crate::TypeSchema) is the form that is stored and sent.
 
 use std::any::TypeId;
 use std::cell::RefCell;
@@ -12,6 +11,7 @@ use std::sync::Mutex;
 
 use quorate_lock::lock;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::Format;
 use super::probe::{self, Observation, PathStep, Request};
@@ -29,8 +29,8 @@ const TUPLE_ELEMENTS_MAX: usize = 64;
 /// The type name of `serde_json::Value`, which decodes any JSON and nothing in postcard.
 pub(super) const JSON_VALUE: &str = "serde_json::value::Value";
 
-/// A value without parts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A value without parts. Schemas are stored, so new variants must go at the end.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
 pub(crate) enum Scalar {
     Bool,
     I8,
@@ -83,7 +83,7 @@ pub(crate) struct FieldOrVariant {
 #[derive(Debug)]
 pub struct Schema {
     pub(crate) nodes: Vec<Node>,
-    root: NodeIndex,
+    pub(crate) root: NodeIndex,
 }
 
 /// Identifies a schema. A type may request different values from different formats.

@@ -1,16 +1,16 @@
 //! [`CommandSchemas`]: checks that members can decode each other's commands, by comparing their
 //! command schemas.
 //!
-//! A state machine that declares a version is upgraded through
-//! [`ClusterVersion`](crate::ClusterVersion). Many declare none, and a committed command that a
-//! member cannot decode stops that member permanently. So members exchange their command schemas,
-//! and a node rejects its own clients' commands if other members cannot decode them. Only members
-//! with the same state machine version are compared.
+//! A committed command that a member cannot decode stops that member permanently. So members
+//! exchange their command schemas, and a node rejects its own clients' commands if other members
+//! cannot decode them. This also covers a developer who declares no
+//! [`ClusterVersion`](crate::ClusterVersion) for a new command.
 //!
 //! * A program with more enum **variants** than another member's program may use the variants that
 //!   both know.
 //! * If the common parts differ, the larger side continues. If both sides are equal in size,
-//!   neither continues, because the commands of either side would break the quorum.
+//!   neither continues, because the commands of either side would break the quorum. Only members of
+//!   different versions may differ in the fields of JSON.
 //! * An unknown schema counts as able to decode everything. This covers types
 //!   whose schema cannot be determined.
 //!
@@ -22,20 +22,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_consensus_api::{Entry, Error, Membership, NodeId, Time};
-use quorate_serde_check::{PayloadSchema, Reads};
+use quorate_serde_check::{EditKind, PayloadSchema, Reads};
 
 use crate::context::Context;
 use crate::requests::proposals::Proposals;
 use crate::requests::queue::client_commands;
+use crate::service_schema::ProgramSchema;
 
 /// The command schemas of this node and of its peers.
 ///
 /// A *command schema* describes the encoding of a program's commands.
 #[derive(Debug, Default)]
 pub(crate) struct CommandSchemas {
-    own: Arc<PayloadSchema>,
-    own_digest: u32,
-    /// The members that run the same state machine version and have reported a schema digest.
+    own: Arc<ProgramSchema>,
+    own_digests: Digests,
+    /// The members whose digests are comparable with this node's digests.
     peers: BTreeMap<NodeId, PeerSchema>,
     /// Whether this node's digest was sent to all members.
     pub(crate) is_digest_sent: bool,
@@ -47,13 +48,39 @@ pub(crate) struct CommandSchemas {
     last_warning: Option<String>,
 }
 
+/// The checksums of a program's schemas. A checksum is 0 if its schema is unknown.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Digests {
+    /// The digest of the commands' grammar, which is all that release 0.1.3 reports.
+    pub(crate) grammar: u32,
+    /// The digest of the service schema, which includes the commands with their names.
+    pub(crate) service: u32,
+}
+
+impl Digests {
+    /// Returns whether the digests that both sides have are equal, or `None` if there are none.
+    fn matches(self, other: Self, is_same_version: bool) -> Option<bool> {
+        if self.service != 0 && other.service != 0 {
+            return Some(self == other);
+        }
+        let is_comparable = is_same_version && self.grammar != 0 && other.grammar != 0;
+        is_comparable.then_some(self.grammar == other.grammar)
+    }
+}
+
 /// The command schema of another member.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 struct PeerSchema {
-    digest: u32,
+    digests: Digests,
+    /// Whether `digests` match this node's digests.
+    is_equal: bool,
+    /// Whether the member runs another version of the state machine.
+    has_other_version: bool,
     /// The member's schema if it differs, and how much of this node's commands it can decode.
     /// `None` until the full schema arrives.
     other: Option<(PayloadSchema, Reads)>,
+    /// Whether `other` is newer than `digests`. A member sends its schema before its digests.
+    is_schema_newer: bool,
     /// Whether the member is unreachable. It may restart with another program.
     is_unreachable: bool,
 }
@@ -75,13 +102,37 @@ struct Sides {
     others: Vec<NodeId>,
 }
 
+impl PeerSchema {
+    /// Stores the member's `schema`, and compares it with this node's schema `own`.
+    fn set_schema(&mut self, schema: PayloadSchema, own: &PayloadSchema) {
+        let edits = own.named().edits_since(schema.named());
+        let has_other_fields = edits
+            .iter()
+            .any(|edit| matches!(edit.kind, EditKind::AddedField | EditKind::RemovedField));
+        let reads = if has_other_fields && !self.has_other_version {
+            Reads::Nothing
+        } else {
+            schema.reads(own)
+        };
+        self.other = Some((schema, reads));
+    }
+
+    /// Returns how much of this node's commands the member can decode, if that is known.
+    fn reads(&self) -> Option<Reads> {
+        if self.is_equal {
+            return Some(Reads::All);
+        }
+        self.other.as_ref().map(|(_, reads)| *reads)
+    }
+}
+
 impl CommandSchemas {
-    pub(crate) fn own(&self) -> &PayloadSchema {
+    pub(crate) fn own(&self) -> &ProgramSchema {
         &self.own
     }
 
-    pub(crate) const fn own_digest(&self) -> u32 {
-        self.own_digest
+    pub(crate) const fn own_digests(&self) -> Digests {
+        self.own_digests
     }
 
     /// Returns whether a member with a different schema is known.
@@ -89,41 +140,44 @@ impl CommandSchemas {
         self.mixed_since.is_some()
     }
 
-    /// Records the schema digest of a member, or 0 if it is not comparable. Returns whether it
-    /// differs from this node's digest.
-    pub(crate) fn record_digest(&mut self, now: Time, from: NodeId, digest: u32) -> bool {
-        if digest == 0 || self.own_digest == 0 {
-            self.peers.remove(&from);
-        } else {
-            let peer = self.peers.entry(from).or_insert(PeerSchema {
-                digest,
-                other: None,
-                is_unreachable: false,
-            });
-            if peer.digest != digest {
-                peer.other = None;
-            }
-            peer.digest = digest;
+    /// Records the digests of a member. Returns whether they differ from this node's digests, so
+    /// that the member needs this node's schema.
+    pub(crate) fn record_digests(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        digests: Digests,
+        is_same_version: bool,
+    ) -> bool {
+        let matches = self.own_digests.matches(digests, is_same_version);
+        if let Some(is_equal) = matches {
+            let peer = self.peers.entry(from).or_default();
+            let is_new = peer.digests != digests;
+            let is_outdated = is_equal || (is_new && !peer.is_schema_newer);
+            peer.digests = digests;
+            peer.is_equal = is_equal;
+            peer.has_other_version = !is_same_version;
+            peer.is_schema_newer = false;
             peer.is_unreachable = false;
+            if is_outdated {
+                peer.other = None;
+            } else if let Some((schema, _)) = peer.other.take_if(|_| is_new) {
+                peer.set_schema(schema, &self.own.commands);
+            }
+        } else {
+            self.peers.remove(&from);
         }
         self.update_mixed(now);
-        self.peers
-            .get(&from)
-            .is_some_and(|peer| peer.digest != self.own_digest)
+        matches == Some(false)
     }
 
     /// Records the full schema of a member.
     pub(crate) fn record_schema(&mut self, now: Time, from: NodeId, schema: PayloadSchema) {
-        let digest = schema.digest();
-        let reads = schema.reads(&self.own);
-        self.peers.insert(
-            from,
-            PeerSchema {
-                digest,
-                other: Some((schema, reads)),
-                is_unreachable: false,
-            },
-        );
+        let peer = self.peers.entry(from).or_default();
+        peer.is_equal = false;
+        peer.is_schema_newer = true;
+        peer.is_unreachable = false;
+        peer.set_schema(schema, &self.own.commands);
         self.update_mixed(now);
     }
 
@@ -132,20 +186,12 @@ impl CommandSchemas {
         let is_mixed = self
             .peers
             .values()
-            .any(|peer| self.decodable_by(peer) != Some(Reads::All));
+            .any(|peer| peer.reads() != Some(Reads::All));
         if is_mixed {
             self.mixed_since.get_or_insert(now);
         } else {
             self.mixed_since = None;
         }
-    }
-
-    /// Returns how much of this node's commands `peer` can decode, if that is known.
-    fn decodable_by(&self, peer: &PeerSchema) -> Option<Reads> {
-        if peer.digest == self.own_digest {
-            return Some(Reads::All);
-        }
-        peer.other.as_ref().map(|(_, reads)| *reads)
     }
 
     /// Schedules sending this node's digest again, because a member has connected.
@@ -161,6 +207,7 @@ impl CommandSchemas {
     pub(crate) fn peer_unreachable(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.is_unreachable = true;
+            peer.is_schema_newer = false;
         }
     }
 
@@ -182,11 +229,7 @@ impl CommandSchemas {
         let mut compatible = usize::from(voters.contains(&me));
         let mut others = Vec::new();
         for voter in voters {
-            match self
-                .peers
-                .get(voter)
-                .and_then(|peer| self.decodable_by(peer))
-            {
+            match self.peers.get(voter).and_then(PeerSchema::reads) {
                 Some(Reads::All | Reads::KnownVariants) => compatible += 1,
                 Some(Reads::Nothing) => others.push(*voter),
                 None => {}
@@ -199,7 +242,7 @@ impl CommandSchemas {
     fn is_awaited(&self) -> bool {
         self.peers
             .values()
-            .any(|peer| !peer.is_unreachable && self.decodable_by(peer).is_none())
+            .any(|peer| !peer.is_unreachable && peer.reads().is_none())
     }
 
     /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters
@@ -222,10 +265,18 @@ impl CommandSchemas {
 }
 
 impl CommandSchemas {
-    /// Sets this node's command schema, which is unknown until then.
-    pub(crate) fn set_own(&mut self, schema: Arc<PayloadSchema>) {
-        self.own_digest = schema.digest();
+    /// Sets this node's schema, which is unknown until then.
+    pub(crate) fn set_own(&mut self, schema: Arc<ProgramSchema>) {
+        self.own_digests = Digests {
+            grammar: schema.commands.digest(),
+            service: schema.digest,
+        };
         self.own = schema;
+    }
+
+    /// Returns whether a program with `schema` knows each variant in `command`.
+    fn is_known_to(&self, schema: &PayloadSchema, command: &[u8]) -> bool {
+        (self.own.is_known_to)(schema, command)
     }
 
     /// Rejects the queued commands that other members could not decode. Returns `false` while that
@@ -268,8 +319,8 @@ impl CommandSchemas {
                 for (node, schema) in self.behind(members) {
                     let reason =
                         format!("node {node} does not know this command; upgrade it first");
-                    proposals
-                        .refuse_where(|command| !schema.knows(command), &Error::Refused { reason });
+                    let is_unknown = |command: &[u8]| !self.is_known_to(schema, command);
+                    proposals.refuse_where(is_unknown, &Error::Refused { reason });
                 }
             }
         }
@@ -289,10 +340,10 @@ impl CommandSchemas {
             return false;
         };
         let mut commands = client_commands(entry.kind, entry.commands());
-        match self.decodable_by(peer) {
-            Some(Reads::All) if peer.digest == self.own_digest => false,
+        match peer.reads() {
+            Some(Reads::All) if peer.is_equal => false,
             Some(Reads::All | Reads::KnownVariants) => {
-                commands.any(|command| !self.own.knows(&command))
+                commands.any(|command| !self.is_known_to(&self.own.commands, &command))
             }
             Some(Reads::Nothing) => {
                 let Sides { compatible, others } = self.split_voters(me, members.voters());
@@ -317,7 +368,7 @@ impl CommandSchemas {
             && self
                 .behind(members)
                 .into_iter()
-                .all(|(_, schema)| schema.knows(command))
+                .all(|(_, schema)| self.is_known_to(schema, command))
     }
 }
 
@@ -328,15 +379,14 @@ fn format_nodes(nodes: &[NodeId]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus_api::Payload;
+
     use super::*;
 
-    fn schemas_of<T: serde::de::DeserializeOwned>() -> CommandSchemas {
-        let own = PayloadSchema::of::<T>();
-        CommandSchemas {
-            own_digest: own.digest(),
-            own: own.into(),
-            ..CommandSchemas::default()
-        }
+    fn schemas_of<T: Payload>() -> CommandSchemas {
+        let mut schemas = CommandSchemas::default();
+        schemas.set_own(ProgramSchema::of_commands::<T>().into());
+        schemas
     }
 
     /// Returns the decisions of member 1, before and after the wait. Its commands are numbers.
@@ -345,8 +395,8 @@ mod tests {
         let mut schemas = schemas_of::<u64>();
         for (node, other) in (2..).map(NodeId).zip(others) {
             let Some(other) = other else { continue };
-            if schemas.record_digest(Time::ZERO, node, other.own_digest) {
-                schemas.record_schema(Time::ZERO, node, other.own().clone());
+            if schemas.record_digests(Time::ZERO, node, other.own_digests, true) {
+                schemas.record_schema(Time::ZERO, node, other.own().commands.clone());
             }
         }
         let voters: Vec<_> = (1..=others.len() as u64 + 1).map(NodeId).collect();
@@ -394,12 +444,12 @@ mod tests {
         let mut schemas = schemas_of::<u64>();
         let peer = NodeId(2);
         let voters = [1, 2, 3].map(NodeId);
-        let digest = PayloadSchema::of::<String>().digest();
+        let digest = schemas_of::<String>().own_digests;
         assert!(
-            !schemas.record_digest(Time::ZERO, peer, schemas_of::<u64>().own_digest)
+            !schemas.record_digests(Time::ZERO, peer, schemas_of::<u64>().own_digests, true)
                 && schemas.mixed_since.is_none()
         );
-        assert!(schemas.record_digest(Time(5), peer, digest));
+        assert!(schemas.record_digests(Time(5), peer, digest, true));
         let decision = |schemas: &CommandSchemas| {
             [false, true].map(|waited| schemas.decide(NodeId(1), &voters, waited))
         };
@@ -416,14 +466,14 @@ mod tests {
             [SchemaDecision::Undecided, SchemaDecision::Refused]
         );
         assert!(
-            schemas.record_digest(Time(7), peer, digest),
+            schemas.record_digests(Time(7), peer, digest, true),
             "the peer may have missed the response"
         );
         assert!(!schemas.is_awaited(), "nothing has changed");
         // The peer is restarted with the matching program.
         schemas.peer_unreachable(peer);
         assert!(
-            !schemas.record_digest(Time(8), peer, schemas_of::<u64>().own_digest)
+            !schemas.record_digests(Time(8), peer, schemas_of::<u64>().own_digests, true)
                 && schemas.mixed_since.is_none()
         );
         assert_eq!(decision(&schemas), [SchemaDecision::Accepted; 2]);
