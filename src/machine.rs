@@ -31,15 +31,14 @@
 //! A serde state has the same restrictions as a command. The node compacts its log only behind a
 //! snapshot that has passed these checks:
 //!
-//! | snapshot | up to 8 MiB | above 8 MiB |
+//! | snapshot | while it is written | by `StateMachine::proofread` |
 //! |---|---|---|
-//! | `snapshot_with_serde!`, or `SerdeSnapshot` with `proofread` | checked like a postcard command, and restored | checked like a postcard command |
-//! | `snapshot_with_serde!(json)` | checked for names, types and JSON's limits, and restored | checked for names, types and JSON's limits |
-//! | `snapshot_with_serde!(protobuf)` | decoded | decoded |
-//! | hand-written, with `StateMachine::proofread` | read by `proofread` | not checked |
-//! | hand-written, without `proofread` | not checked | not checked |
+//! | `snapshot_with_serde!`, or `SerdeSnapshot` | checked like a postcard command | restored |
+//! | `snapshot_with_serde!(json)` | checked for names, types and JSON's limits | restored |
+//! | `snapshot_with_serde!(protobuf)` | decoded | restored |
+//! | hand-written | not checked | read by your implementation |
 //!
-//! A debug build, and a node with `Builder::verify_snapshots`, runs `proofread` for every size.
+//! `proofread` runs for every snapshot of up to 8 MiB, and for a sample of the larger snapshots.
 //!
 //! Names and types cannot prove that every serde state decodes. This applies to JSON with
 //! `untagged`, `tag`, `flatten` or omitted fields, and to some hand-written `Deserialize`

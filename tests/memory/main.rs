@@ -172,6 +172,10 @@ impl StateMachine for BlobStore {
         }
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 impl Snapshot for BlobStore {

@@ -54,6 +54,10 @@ impl StateMachine for Blocking {
         self.enter(Call::Restore);
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 impl Snapshot for Blocking {

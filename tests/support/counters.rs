@@ -140,6 +140,10 @@ impl StateMachine for Counters {
         Ok(())
     }
 
+    fn proofread(_: u32, from: &mut dyn Read) -> Result<(), Failure> {
+        SerdeSnapshot::<HashMap<u64, u64>>::read_from(from).map(drop)
+    }
+
     fn restore_at(&mut self, version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         if version > 0 && self.defect == Some(Defect::RestoreFailsForVersion) {
             return Err(Failure("unknown format".to_owned()));

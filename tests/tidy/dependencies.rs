@@ -16,6 +16,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
     ("quorate-lock", &[], &[]),
     ("quorate-mutation", &[], &[]),
     ("quorate-text", &[], &[]),
+    ("quorate-memory", &[], &[]),
     ("quorate-serde-check", &[], &[]),
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
     ("quorate-engine", &["quorate-consensus-api"], &[]),
@@ -148,12 +149,13 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
 ];
 
 /// The small crates of `support/` that any crate may use. Cargo rejects a cycle among them.
-const COMMON: [&str; 6] = [
+const COMMON: [&str; 7] = [
     "quorate-lock",
     "quorate-mutation",
     "quorate-options",
     "quorate-retry",
     "quorate-serde-check",
+    "quorate-memory",
     "quorate-text",
 ];
 

@@ -22,16 +22,17 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload, TypeSchema
 /// The same commands in the same order must give the same state and the same responses, on every
 /// node and in every replay of the log.
 ///
-/// # The three required methods
+/// # The required methods
 ///
 /// | method | purpose |
 /// |---|---|
 /// | [`apply`](Self::apply) | applies a command, and returns its response |
 /// | [`snapshot`](Self::snapshot) | copies the state, so that the node can compact its log |
 /// | [`restore`](Self::restore) | replaces the state with such a copy |
+/// | [`proofread`](Self::proofread) | checks that such a copy can be restored |
 ///
-/// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements `snapshot` and `restore`, so
-/// most services write only `apply`. A service that keeps its state in a database implements
+/// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements the last three, so most
+/// services write only `apply`. A service that keeps its state in a database implements
 /// `quorate::disk::DiskStateMachine` instead of this trait.
 ///
 /// ```
@@ -65,7 +66,7 @@ use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload, TypeSchema
 /// | keep clients from sending such commands | [`is_internal_command`](Self::is_internal_command) |
 /// | change commands or the state in a [rolling upgrade](#upgrades) | [`machine_version`](Self::machine_version), [`version_needed`](Self::version_needed), [`version_agreed`](Self::version_agreed), [`snapshot_at`](Self::snapshot_at), [`restore_at`](Self::restore_at) |
 /// | keep a counter from repeating its values after a restore | [`cluster_restored`](Self::cluster_restored) |
-/// | detect changed types, unreadable snapshots and diverged replicas | [`state_schema`](Self::state_schema), [`proofread`](Self::proofread), [`digest`](Self::digest) |
+/// | detect changed types and diverged replicas | [`state_schema`](Self::state_schema), [`digest`](Self::digest) |
 /// | persist the state without `DiskStateMachine` | [`applied`](Self::applied), [`cluster_id`](Self::cluster_id), [`set_cluster_id`](Self::set_cluster_id) |
 ///
 /// # Contract
@@ -135,6 +136,19 @@ pub trait StateMachine: Send + 'static {
     /// # Errors
     /// Returns a [`Failure`] if the bytes are not a valid snapshot. The node then stops.
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure>;
+
+    /// Verifies a snapshot in the format of `version` by restoring it into an empty state machine.
+    /// Implement it as `Self::default().restore_at(version, from)`, or create the empty state
+    /// machine in another way.
+    ///
+    /// The node verifies each snapshot of up to 8 MiB. Of the larger snapshots, it verifies the
+    /// first of each version and then every sixteenth, if its memory has room for a second state. A
+    /// snapshot that fails is discarded, so the node keeps the previous snapshot and the log. The
+    /// cause appears in the node's status.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`restore`](Self::restore).
+    fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure>;
 
     // Applying commands.
 
@@ -305,24 +319,6 @@ pub trait StateMachine: Send + 'static {
     fn state_schema(version: u32) -> TypeSchema {
         let _ = version;
         TypeSchema::default()
-    }
-
-    /// Verifies a snapshot by restoring it into an empty state machine. The default verifies
-    /// nothing.
-    ///
-    /// The node verifies each new snapshot of up to 8 MiB before it compacts the log. In debug
-    /// builds and with `verify_snapshots`, the node verifies snapshots of any size. A snapshot that
-    /// fails is discarded, and the cause appears in the node's status.
-    ///
-    /// [`snapshot_with_serde!`](crate::snapshot_with_serde) implements this method. With your own
-    /// `restore`, implement it as `Self::default().restore_at(version, from)`, or create the empty
-    /// state machine in another way.
-    ///
-    /// # Errors
-    /// Returns the same errors as [`restore`](Self::restore).
-    fn proofread(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
-        let _ = (version, from);
-        Ok(())
     }
 
     /// Returns a digest of the whole state, or `None` by default. The node can be configured to

@@ -10,7 +10,7 @@ use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::{Host, MultiPaxos, Paxos, Raft, Tcp};
 use quorate_partitions::{Partitions, PartitionsConfig, PlannerConfig};
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use quorate_program::signals::Termination;
 use quorate_program::{address, duration, size};
 use quorate_service::Reloader;

@@ -33,7 +33,7 @@ use quorate::disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
 };
 use quorate::{Client, ClientListener, FileLog, Node, NodeConfig, Raft, Tcp};
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use quorate_program::{LogFormat, Logging, address, print_error};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Deserialize;

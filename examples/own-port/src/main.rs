@@ -29,7 +29,7 @@ use quorate::{
     ApplyContext, Client, FileLog, Node, NodeId, Queryable, Raft, StateMachine, Tcp,
     snapshot_with_serde,
 };
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use quorate_program::signals::Termination;
 use quorate_program::{LogOptions, address, command_line, print_error};
 use quorate_service::gateway::http_port;

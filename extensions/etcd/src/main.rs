@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use quorate_program::{Explanation, LogFormat};
 use tokio::runtime::Runtime;
 

@@ -175,6 +175,10 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
         Err(Failure(NOT_DIRECT.to_owned()))
     }
 
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(()) // a checkpoint has no data
+    }
+
     fn machine_version(&self) -> u32 {
         D::machine_version(self)
     }

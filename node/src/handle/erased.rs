@@ -63,6 +63,10 @@ impl StateMachine for Erased {
     fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
         match *self {}
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 impl Queryable for Erased {

@@ -38,8 +38,6 @@ pub(crate) struct Parts<E: Engine> {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: NodeConfig,
     pub(crate) placement: ApplyPlacement,
-    /// Whether snapshots of any size are verified.
-    pub(crate) verifies_snapshots: bool,
 }
 
 impl<E: Engine> Parts<E> {
@@ -59,7 +57,6 @@ impl<E: Engine> Parts<E> {
             clock,
             config,
             placement,
-            verifies_snapshots,
         } = self;
         if let Some(GroupSetup { interned, .. }) = &group_setup {
             replica.share_config(interned.config(&config));
@@ -112,7 +109,6 @@ impl<E: Engine> Parts<E> {
             snapshots,
             runtime: runtime.clone(),
             placement,
-            verifies_snapshots,
             node: identity.node,
             labels: config.labels.clone(),
             latencies: latencies.clone(),

@@ -135,7 +135,6 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         if let Some(seed) = group_setup.simulation_seed {
             // Timing-based placement and threads would make a simulation nondeterministic.
             self.settings.config.seed = Some(seed);
-            self.settings.verifies_snapshots = false;
             let by_seed = if seed % 2 == 0 {
                 ApplyOn::Inline
             } else {
@@ -176,15 +175,6 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     #[must_use]
     pub fn clock(mut self, clock: impl Clock) -> Self {
         self.settings.clock = Some(Arc::new(clock));
-        self
-    }
-
-    /// Verifies snapshots above 8 MiB too, also in a release build, by reading them back with
-    /// [`StateMachine::proofread`]. This runs in the background, and takes as much time and memory
-    /// as a restore.
-    #[must_use]
-    pub fn verify_snapshots(mut self) -> Self {
-        self.settings.verifies_snapshots = true;
         self
     }
 

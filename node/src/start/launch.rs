@@ -41,8 +41,6 @@ pub(super) struct Settings {
     pub(super) engine_options: Option<Box<dyn Any + Send>>,
     /// Whether the node waits to be added instead of bootstrapping a cluster.
     pub(super) joins: bool,
-    /// Whether snapshots of any size are verified.
-    pub(super) verifies_snapshots: bool,
     /// Whether the engine was selected by default, and not by the program.
     pub(super) by_default: bool,
     /// Set for a group of a host.
@@ -59,7 +57,6 @@ impl Settings {
             config: NodeConfig::default(),
             engine_options: None,
             joins: false,
-            verifies_snapshots: cfg!(debug_assertions),
             by_default: false,
             group_setup: None,
         }
@@ -105,7 +102,6 @@ pub(super) fn launch<E: Engine>(
         mut config,
         engine_options,
         joins,
-        verifies_snapshots,
         by_default,
         group_setup,
     } = settings;
@@ -203,7 +199,6 @@ pub(super) fn launch<E: Engine>(
         clock,
         config,
         placement,
-        verifies_snapshots,
     };
     parts.start(service, group_setup, &runtime)
 }

@@ -2,12 +2,13 @@
 
 pub(crate) mod block_on;
 pub(crate) mod fallback_runtime;
+mod large_snapshots;
 pub(crate) mod placement;
 pub(crate) mod port;
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::{mem, thread};
 
 use bytes::Bytes;
@@ -34,6 +35,7 @@ use crate::metrics::{Latencies, RequestKind};
 use crate::pool::{JobHandle, Pool};
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
 use crate::worker::fallback_runtime::FallbackRuntime;
+use crate::worker::large_snapshots::LargeSnapshots;
 use crate::worker::placement::ApplyPlacement;
 
 /// A batch of work for a worker.
@@ -97,8 +99,8 @@ pub(crate) struct Worker {
     is_announcing: bool,
     node: NodeId,
     labels: BTreeMap<String, String>,
-    /// Whether snapshots of any size are verified.
-    verifies_snapshots: bool,
+    /// Allocated at the first snapshot.
+    large_snapshots: Option<Arc<Mutex<LargeSnapshots>>>,
     /// The applied index after the last restore.
     restored: Option<Index>,
     /// Whether the worker should run on the node's task or on a thread.
@@ -116,7 +118,6 @@ pub(crate) struct WorkerSetup {
     pub(crate) snapshots: Arc<dyn SnapshotStorage>,
     pub(crate) runtime: Handle,
     pub(crate) placement: ApplyPlacement,
-    pub(crate) verifies_snapshots: bool,
     pub(crate) node: NodeId,
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) latencies: Arc<Latencies>,
@@ -134,7 +135,6 @@ impl Worker {
             snapshots,
             runtime,
             placement,
-            verifies_snapshots,
             node,
             labels,
             latencies,
@@ -158,7 +158,7 @@ impl Worker {
             is_announcing: false,
             node,
             labels,
-            verifies_snapshots,
+            large_snapshots: None,
             restored: None,
             placement,
             writers,
@@ -414,10 +414,12 @@ impl Worker {
             }
             ApplyWork::Snapshot => {
                 match self.applier.snapshot() {
-                    Ok(point) if self.verifies_snapshots => {
-                        self.write_in_background(point.verify_any_size());
+                    Ok(point) => {
+                        let snapshots = self.large_snapshots.get_or_insert_default().clone();
+                        let version = self.applier.cluster_version().machine;
+                        let admission = LargeSnapshots::admission(snapshots, version);
+                        self.write_in_background(point.verify_large_if(admission));
                     }
-                    Ok(point) => self.write_in_background(point),
                     Err(failure) => self.report(Feedback::SnapshotTaken(Err(failure.0))),
                 }
                 Ok(())

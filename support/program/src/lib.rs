@@ -34,10 +34,10 @@
 //! | [`name`] | names with surrounding whitespace |
 //! | [`command_line`] | for clap: lists, empty environment variables, and the carriage return of a script with Windows line endings |
 //!
-//! Every parser ignores surrounding whitespace, and its error shows an accepted form. [`resources`]
-//! has the memory limit of the process, and `usage` has its resource usage. [`replay`] has the flags
-//! of the commands that replay a history, `signals` has the handlers of signals, and `systemd`
-//! notifies the service manager.
+//! Every parser ignores surrounding whitespace, and its error shows an accepted form.
+//! [`memory_limit_bytes`] returns the memory limit of the process, and `usage` has its resource
+//! usage. [`replay`] has the flags of the commands that replay a history, `signals` has the handlers
+//! of signals, and `systemd` notifies the service manager.
 
 pub mod address;
 pub mod command_line;
@@ -49,7 +49,6 @@ pub mod list;
 mod logging;
 pub mod name;
 pub mod replay;
-pub mod resources;
 #[cfg(all(unix, feature = "signals"))]
 pub mod signals;
 pub mod size;
@@ -65,5 +64,6 @@ pub use id::node_id;
 pub use logging::{LogFormat, LogOptions, Logging};
 #[doc(inline)]
 pub use quorate_consensus_api::internal::{Explain, Explanation};
+pub use quorate_memory::memory_limit_bytes;
 #[doc(inline)]
 pub use quorate_text::printable;

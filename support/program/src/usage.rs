@@ -69,7 +69,7 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::resources::memory_limit_bytes;
+    use crate::memory_limit_bytes;
 
     #[test]
     fn usage_on_linux_is_plausible() {

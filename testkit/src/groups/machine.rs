@@ -72,6 +72,10 @@ impl StateMachine for Machine {
         Ok(())
     }
 
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(()) // the checkers examine each restore
+    }
+
     fn may_block(&self) -> bool {
         false
     }

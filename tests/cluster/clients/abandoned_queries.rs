@@ -56,6 +56,10 @@ impl StateMachine for Counting {
     fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 impl Queryable for Counting {

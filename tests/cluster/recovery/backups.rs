@@ -309,6 +309,10 @@ impl StateMachine for IgnoresState {
     fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() {

@@ -89,6 +89,10 @@ impl StateMachine for Database {
         *self.0.lock().unwrap() = Self::Snapshot::read_from(from)?;
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 /// Describes a cluster without automatic snapshots, with the initial members 1 to 3.

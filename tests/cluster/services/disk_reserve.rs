@@ -156,6 +156,10 @@ impl StateMachine for Unrestorable {
     fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
         self.0.restore(&mut io::empty())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 pub(crate) async fn failed_restore_stops_node_and_serves_no_freed_state<E: Engine>() {

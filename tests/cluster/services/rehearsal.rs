@@ -79,6 +79,10 @@ impl StateMachine for Sum {
     fn restore(&mut self, _: &mut dyn std::io::Read) -> Result<(), quorate::machine::Failure> {
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn std::io::Read) -> Result<(), quorate::machine::Failure> {
+        Ok(())
+    }
 }
 
 /// Returns a stopped cluster that has added the amounts 1 to 4.

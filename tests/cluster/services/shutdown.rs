@@ -87,6 +87,10 @@ impl StateMachine for Slow {
         self.0 = u64::from_le_bytes(sum);
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 impl Snapshot for Slow {

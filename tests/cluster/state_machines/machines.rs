@@ -69,6 +69,10 @@ impl StateMachine for Persistent {
         *self.0.lock().unwrap() = Durable { upto, numbers };
         Ok(())
     }
+
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 fn persistent<E: Engine>(dir: &Path, machine: Persistent) -> Result<Node<Persistent>, StartError> {
@@ -150,14 +154,7 @@ pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
         .config(eager)
         .on_files();
     for incarnation in 0..2 {
-        let builder = setup.builder(1, Unrestorable::default());
-        // Debug builds verify snapshots by default.
-        let builder = if cfg!(debug_assertions) {
-            builder
-        } else {
-            builder.verify_snapshots()
-        };
-        let node = builder.start().unwrap();
+        let node = setup.start_node(1, Unrestorable::default());
         for add in 1..=20 {
             assert_eq!(
                 node.propose(1).await,

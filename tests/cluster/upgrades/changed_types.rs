@@ -5,13 +5,14 @@ use std::marker::PhantomData;
 
 use quorate::admin::NewCluster;
 use quorate::backup::restore_backup;
-use quorate::client::{ClientConfig, Remote};
+use quorate::client::Remote;
+use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use quorate::machine::Payload;
+use quorate::machine::{Json, Payload};
 use quorate::offline::{Rehearsal, replay};
 use quorate::{
-    ApplyContext, Client, ClientListener, Error, FileLog, Json, Node, NodeId, Queryable,
-    StateMachine, snapshot_with_serde,
+    ApplyContext, Client, ClientListener, Error, FileLog, Node, NodeId, Queryable, StateMachine,
+    snapshot_with_serde,
 };
 use quorate_consensus_api::{Incompatibility, StartError, StopCause};
 use quorate_tests::jobs::Command;
@@ -311,7 +312,7 @@ async fn changed_state_is_refused_by_restore_and_rehearsal<E: Engine>() {
     };
     let log = (NodeId(2), setup.log(2));
     let result = restore_backup::<E, _>("jobs", Cursor::new(backup), &restored, log, changed());
-    let error = result.await.unwrap_err().to_string();
+    let error = result.await.err().unwrap().to_string();
     assert!(error.contains(expected), "{error}");
 }
 
@@ -353,7 +354,8 @@ async fn client_may_differ_only_by_additions<E: Engine>() {
     }
     let setup = alone::<E>();
     let node = start::<Bank<Longer>, E>(&setup, 1);
-    let listener = ClientListener::bind("127.0.0.1:0", node.clone())
+    let listener = ClientListenerConfig::default()
+        .open("127.0.0.1:0", node.clone())
         .await
         .unwrap();
     let older = client::<Bank<Original>>(&listener);

@@ -336,7 +336,6 @@ async fn write_in_memory(data: &Path) -> Fallible {
         .storage(log(data)?)
         .transport(LocalNetwork::new().transport(1))
         .config(NodeConfig::default().request_timeout(Duration::from_secs(60)))
-        .verify_snapshots()
         .start()?;
     node.propose(add(5)).await?;
     node.take_snapshot().await?;

@@ -325,6 +325,10 @@ impl StateMachine for Faulty {
         self.0.restore(from)
     }
 
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
+
     fn machine_version(&self) -> u32 {
         self.0.version
     }

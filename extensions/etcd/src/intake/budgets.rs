@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_net::internal::{MemoryShares, RequestBudget, ResponseBudget};
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 

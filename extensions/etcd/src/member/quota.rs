@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::ReadLevel;
 use quorate::health::{Condition, ProblemKind};
 use quorate::internal::byte_size;
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tonic::Status;

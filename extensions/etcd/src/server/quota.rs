@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::internal::byte_size;
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use tokio::time::sleep;
 
 use crate::member::MemberHandle;

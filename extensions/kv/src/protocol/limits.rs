@@ -3,7 +3,7 @@
 
 use clap::Args;
 use quorate_net::internal::MemoryShares;
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 
 use crate::units::bytes;
 

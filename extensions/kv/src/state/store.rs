@@ -99,6 +99,10 @@ impl StateMachine for Store {
         *self = StoreSnapshot::read_from(from)?;
         Ok(())
     }
+
+    fn proofread(_: u32, from: &mut dyn std::io::Read) -> Result<(), Failure> {
+        Self::default().restore(from)
+    }
 }
 
 /// Reads.

@@ -20,7 +20,7 @@ use quorate::config::{
 use quorate_discovery::DiscoveryConfig;
 use quorate_options::OptionField;
 use quorate_program::Explanation;
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use quorate_status_page::StatusPageConfig;
 
 use self::value::as_value;

@@ -36,7 +36,7 @@ use hyper_util::service::TowerToHyperService;
 use quorate_net::ByteStream;
 use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit, MemoryShares};
-use quorate_program::resources::memory_limit_bytes;
+use quorate_program::memory_limit_bytes;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 

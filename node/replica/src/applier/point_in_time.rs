@@ -8,7 +8,7 @@ use quorate_consensus_api::{Snapshot, SnapshotMark};
 
 use crate::applier::keys::KeyQueues;
 use crate::applier::sessions::SessionsSnapshot;
-use crate::applier::verification::Verifier;
+use crate::applier::verification::{Admission, Verifier};
 use crate::format::snapshot_header::SnapshotHeader;
 
 /// A snapshot of the state machine and the sessions at one log index, ready to be written.
@@ -28,13 +28,14 @@ impl<T> PointInTime<T> {
     /// Makes [`write_to`](Self::write_to) verify the snapshot at any size.
     #[must_use]
     pub fn verify_any_size(self) -> Self {
-        Self {
-            verifier: Verifier {
-                any_size: true,
-                ..self.verifier
-            },
-            ..self
-        }
+        self.verify_large_if(Box::new(|| Some(Box::new(|| ()))))
+    }
+
+    /// Makes [`write_to`](Self::write_to) verify a large snapshot if `admission` says so.
+    #[must_use]
+    pub fn verify_large_if(mut self, admission: Admission) -> Self {
+        self.verifier.admission = Some(admission);
+        self
     }
 
     /// Returns the mark, and the header and the sessions as they precede the state machine's data.

@@ -337,6 +337,10 @@ impl StateMachine for Persistent {
         self.sum = SerdeSnapshot::read_from(from)?;
         Ok(())
     }
+
+    fn proofread(_: u32, from: &mut dyn Read) -> Result<(), Failure> {
+        SerdeSnapshot::<u64>::read_from(from).map(drop)
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::io::{self, Read, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::thread::{Scope, ScopedJoinHandle};
 use std::{mem, thread};
 
 use quorate_consensus_api::{Failure, Snapshot};
@@ -15,52 +16,35 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// Capacity of the channel to the verifying thread, in chunks.
 const CHUNKS_MAX: usize = 4;
 
-/// Size in bytes up to which every snapshot is verified. A larger snapshot would need too much
-/// memory beside the live state.
+/// Size in bytes up to which every snapshot is verified. A larger snapshot needs much memory
+/// beside the live state, and so needs an [`Admission`].
 pub(crate) const VERIFY_BYTES_MAX: usize = 8 << 20;
 
 /// The function [`StateMachine::proofread`](quorate_consensus_api::StateMachine::proofread), which checks
 /// that a snapshot in the format of the given version can be restored.
 pub(crate) type Proofread = fn(u32, &mut dyn Read) -> Result<(), Failure>;
 
+/// Decides whether a snapshot above [`VERIFY_BYTES_MAX`] is verified. If so, it returns the function
+/// to call once the snapshot has passed. It may block.
+pub type Admission = Box<dyn FnOnce() -> Option<Box<dyn FnOnce()>> + Send>;
+
 /// Verifies that a state machine can restore the snapshot that it writes.
-#[derive(Clone, Copy)]
 pub(crate) struct Verifier {
-    pub(super) read: Proofread,
-    pub(super) version: u32,
-    /// Whether snapshots above [`VERIFY_BYTES_MAX`] are verified too.
-    pub(super) any_size: bool,
+    read: Reader,
+    /// `None` if no large snapshot is verified.
+    pub(super) admission: Option<Admission>,
 }
 
-impl Verifier {
-    /// Returns a verifier for snapshots in the format of `version`.
-    pub(crate) const fn new(read: Proofread, version: u32) -> Self {
-        Self {
-            read,
-            version,
-            any_size: false,
-        }
-    }
+/// Restores a snapshot in the format of `version`.
+#[derive(Clone, Copy)]
+struct Reader {
+    proofread: Proofread,
+    version: u32,
+}
 
-    /// Writes `state`, and fails if it cannot be read back. Needs no thread unless `any_size` is
-    /// set, so simulations can use it.
-    pub(crate) fn write(self, state: impl Snapshot, out: &mut dyn Write) -> io::Result<()> {
-        if self.any_size {
-            return write_while_reading(state, self, out);
-        }
-        let mut tee = Tee {
-            out,
-            copy: Some(Vec::new()),
-        };
-        state.write_to(&mut tee)?;
-        match tee.copy {
-            Some(copy) => self.read(&mut copy.as_slice()),
-            None => Ok(()), // too large to verify
-        }
-    }
-
+impl Reader {
     fn read(self, from: &mut dyn Read) -> io::Result<()> {
-        catch_panic(|| (self.read)(self.version, from)).map_err(|Failure(cause)| {
+        catch_panic(|| (self.proofread)(self.version, from)).map_err(|Failure(cause)| {
             let problem = "the snapshot that the state machine wrote cannot be restored";
             io::Error::other(format!(
                 "{problem}: {cause}; fix its snapshot() or restore()"
@@ -69,25 +53,121 @@ impl Verifier {
     }
 }
 
-/// A writer that also keeps a copy in memory.
-struct Tee<'a> {
-    out: &'a mut dyn Write,
-    /// The bytes written so far. `None` once they exceed [`VERIFY_BYTES_MAX`].
-    copy: Option<Vec<u8>>,
+impl Verifier {
+    /// Returns a verifier for snapshots in the format of `version`.
+    pub(crate) const fn new(proofread: Proofread, version: u32) -> Self {
+        Self {
+            read: Reader { proofread, version },
+            admission: None,
+        }
+    }
+
+    /// Writes `state`, and fails if it cannot be read back. Only a large snapshot needs a thread,
+    /// so simulations can use it.
+    pub(crate) fn write(self, state: impl Snapshot, out: &mut dyn Write) -> io::Result<()> {
+        thread::scope(|scope| {
+            let mut tee = Tee {
+                out,
+                verifier: self,
+                scope,
+                copy: Vec::new(),
+                stage: Stage::Small,
+            };
+            state.write_to(&mut tee)?;
+            tee.finish()
+        })
+    }
 }
 
-impl Write for Tee<'_> {
+/// A writer that also passes its bytes to the verification.
+struct Tee<'a, 'scope, 'env> {
+    out: &'a mut dyn Write,
+    verifier: Verifier,
+    scope: &'scope Scope<'scope, 'env>,
+    /// The bytes that the verification has not received yet.
+    copy: Vec<u8>,
+    stage: Stage<'scope>,
+}
+
+/// What becomes of the bytes of a snapshot.
+enum Stage<'scope> {
+    /// They are kept, and read at the end.
+    Small,
+    /// A thread reads them while they are written.
+    Large {
+        chunks: SyncSender<Vec<u8>>,
+        reading: ScopedJoinHandle<'scope, io::Result<()>>,
+        on_passed: Box<dyn FnOnce()>,
+    },
+    Unverified,
+}
+
+impl<'scope> Tee<'_, 'scope, '_> {
+    /// Returns the stage of a snapshot that exceeds [`VERIFY_BYTES_MAX`].
+    fn begin_large(&mut self) -> io::Result<Stage<'scope>> {
+        let Some(on_passed) = self.verifier.admission.take().and_then(|admit| admit()) else {
+            self.copy = Vec::new();
+            return Ok(Stage::Unverified);
+        };
+        let (chunks, received) = sync_channel(CHUNKS_MAX);
+        let mut from = ChannelReader {
+            received,
+            chunk: Vec::new(),
+            at: 0,
+        };
+        let reader = self.verifier.read;
+        let span = Span::current();
+        let reading = thread::Builder::new()
+            .name("quorate-verify".to_owned())
+            .spawn_scoped(self.scope, move || span.in_scope(|| reader.read(&mut from)))?;
+        Ok(Stage::Large {
+            chunks,
+            reading,
+            on_passed,
+        })
+    }
+
+    fn finish(self) -> io::Result<()> {
+        match self.stage {
+            Stage::Small => self.verifier.read.read(&mut self.copy.as_slice()),
+            Stage::Large {
+                chunks,
+                reading,
+                on_passed,
+            } => {
+                let _ = chunks.send(self.copy);
+                drop(chunks);
+                let panicked = |_| io::Error::other("reading the snapshot panicked");
+                reading.join().map_err(panicked)??;
+                on_passed();
+                Ok(())
+            }
+            Stage::Unverified => Ok(()),
+        }
+    }
+}
+
+impl Write for Tee<'_, '_, '_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.write_all(bytes).map(|()| bytes.len())
     }
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match &mut self.copy {
-            Some(copy) if copy.len() + bytes.len() <= VERIFY_BYTES_MAX => {
-                copy.extend_from_slice(bytes);
+        if matches!(self.stage, Stage::Small) && self.copy.len() + bytes.len() > VERIFY_BYTES_MAX {
+            self.stage = self.begin_large()?;
+        }
+        match &self.stage {
+            Stage::Small => self.copy.extend_from_slice(bytes),
+            Stage::Large { chunks, .. } => {
+                for part in bytes.chunks(CHUNK_BYTES) {
+                    self.copy.extend_from_slice(part);
+                    if self.copy.len() >= CHUNK_BYTES {
+                        // The thread may have ended, and then has the result.
+                        let _ = chunks.send(mem::take(&mut self.copy));
+                    }
+                }
             }
-            Some(_) => self.copy = None,
-            None => {}
+            Stage::Unverified => {}
         }
         self.out.write_all(bytes)
     }
@@ -97,79 +177,7 @@ impl Write for Tee<'_> {
     }
 }
 
-/// Writes `state` while another thread verifies it.
-fn write_while_reading(
-    state: impl Snapshot,
-    verifier: Verifier,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    let (chunks, received) = sync_channel(CHUNKS_MAX);
-    let mut from = ChannelReader {
-        received,
-        chunk: Vec::new(),
-        at: 0,
-    };
-    let span = Span::current();
-    let read = move || {
-        let _span = span.entered();
-        verifier.read(&mut from)
-    };
-    thread::scope(|scope| {
-        let reading = thread::Builder::new()
-            .name("quorate-verify".to_owned())
-            .spawn_scoped(scope, read)?;
-        let mut tee = ChannelTee {
-            out,
-            chunks: Some(chunks),
-            chunk: Vec::new(),
-        };
-        let written = state.write_to(&mut tee);
-        tee.send();
-        drop(tee);
-        let read = reading
-            .join()
-            .unwrap_or_else(|_| Err(io::Error::other("reading the snapshot panicked")));
-        written.and(read)
-    })
-}
-
-/// A writer that also sends its bytes to the verifying thread.
-struct ChannelTee<'a> {
-    out: &'a mut dyn Write,
-    /// The channel to the verifying thread. `None` once that thread has ended.
-    chunks: Option<SyncSender<Vec<u8>>>,
-    chunk: Vec<u8>,
-}
-
-impl ChannelTee<'_> {
-    fn send(&mut self) {
-        let chunk = mem::take(&mut self.chunk);
-        if let Some(chunks) = &self.chunks
-            && chunks.send(chunk).is_err()
-        {
-            self.chunks = None;
-        }
-    }
-}
-
-impl Write for ChannelTee<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.out.write(bytes)?;
-        if self.chunks.is_some() {
-            self.chunk.extend_from_slice(&bytes[..written]);
-            if self.chunk.len() >= CHUNK_BYTES {
-                self.send();
-            }
-        }
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
-    }
-}
-
-/// Reads the chunks that a [`ChannelTee`] sends.
+/// Reads the chunks that a [`Tee`] sends.
 struct ChannelReader {
     received: Receiver<Vec<u8>>,
     chunk: Vec<u8>,

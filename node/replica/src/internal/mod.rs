@@ -14,6 +14,7 @@ pub use crate::applier::machine::{AnyDatabase, AnyMachine};
 pub use crate::applier::skipped::Skipped;
 pub use crate::applier::statistics::{Removals, Statistics};
 pub use crate::applier::trace::Trace;
+pub use crate::applier::verification::Admission;
 pub use crate::applier::{AnyApplier, catch_panic};
 pub use crate::apply::committed_entries::AppliedEntries;
 pub use crate::cluster_version::keys_not_agreed;

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_consensus_api::{Entry, Membership, NodeId, Role, Time};
+use quorate_serde_check::PayloadSchema;
 
 use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::context::Context;
@@ -296,9 +297,14 @@ impl Versions {
             offers,
             service,
         };
-        let digests = Digests {
-            grammar: running.schema,
-            service,
+        // A member below the agreed version stops, and must not hold back any command.
+        let digests = if runs.machine < self.agreed.machine {
+            Digests::default()
+        } else {
+            Digests {
+                grammar: running.schema,
+                service,
+            }
         };
         let is_same_version = runs.machine == self.own.machine;
         if self
@@ -319,6 +325,14 @@ impl Versions {
             self.changes += 1;
             // The reports of the other members may be too old for an agreement.
             self.query_at = cx.now;
+        }
+    }
+
+    /// Records the command schema of a member, unless that member is below the agreed version.
+    pub(crate) fn record_schema(&mut self, now: Time, from: NodeId, schema: PayloadSchema) {
+        match self.reports.get(&from) {
+            Some(VersionReport::Runs(it, _)) if it.runs.machine < self.agreed.machine => {}
+            _ => self.schemas.record_schema(now, from, schema),
         }
     }
 

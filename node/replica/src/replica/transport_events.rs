@@ -270,7 +270,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .peers
                     .addresses_received(from, &known, effective, cx);
             }
-            M::PayloadSchema(form) => members.versions.schemas.record_schema(cx.now, from, form),
+            M::PayloadSchema(form) => members.versions.record_schema(cx.now, from, form),
             M::Version { version, asks } => self.version_received(from, version, asks, body),
             M::Placement(message) => self.placement_received(from, message),
             M::Impaired(impairment) => self.succession.report_received(from, impairment),

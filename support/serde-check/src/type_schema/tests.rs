@@ -93,8 +93,8 @@ fn json_permits_only_edits_that_keep_names() {
 
 #[test]
 fn schema_matches_golden_bytes() {
-    let nodes = b"\x06\0\x07\x02\x01\x03Pay\x02\x01\x06Cancel\x05\
-                  \x06\x02\x01\x04from\x03\x01\x02to\x04\x01\x09\x01\x09\x01\x10";
+    let nodes = b"\x05\0\x07\x02\x01\x03Pay\x02\x01\x06Cancel\x04\
+                  \x06\x02\x01\x04from\x03\x01\x02to\x03\x01\x09\x01\x10";
     let expected = [&b"\x01\0\x01"[..], nodes].concat();
     assert_eq!(TypeSchema::of::<Order>(Postcard).encode(), expected);
 }

@@ -40,6 +40,10 @@ impl StateMachine for Prices {
         self.restore_at(self.version, from)
     }
 
+    fn proofread(_: u32, _: &mut dyn Read) -> Result<(), Failure> {
+        Ok(())
+    }
+
     fn restore_at(&mut self, version: u32, from: &mut dyn Read) -> Result<(), Failure> {
         self.version = version;
         self.table.restore(from)

@@ -47,6 +47,19 @@ fn snapshot_by_default_is_verified_up_to_size_limit() {
 }
 
 #[test]
+fn large_snapshot_is_verified_if_admitted() {
+    let applier = Applier::new(Unreadable(2 * VERIFY_BYTES_MAX), Membership::default());
+    let write = |admission| {
+        let point = applier.snapshot().unwrap().verify_large_if(admission);
+        point.write_to(&mut std::io::sink())
+    };
+    write(Box::new(|| None)).unwrap();
+    let refused = write(Box::new(|| Some(Box::new(|| panic!("it has passed")))));
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("a field is missing"), "{refused}");
+}
+
+#[test]
 fn initial_snapshot_unreadable_fails() {
     let refused =
         crate::applier::initial_snapshot::write_initial_snapshot(&Unreadable(5), &mut Vec::new())

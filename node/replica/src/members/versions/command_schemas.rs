@@ -122,7 +122,13 @@ impl PeerSchema {
         if self.is_equal {
             return Some(Reads::All);
         }
-        self.other.as_ref().map(|(_, reads)| *reads)
+        self.differing().map(|(_, reads)| *reads)
+    }
+
+    /// Returns `other`, once the digests have told the member's version.
+    fn differing(&self) -> Option<&(PayloadSchema, Reads)> {
+        let has_digests = self.digests != Digests::default();
+        self.other.as_ref().filter(|_| has_digests)
     }
 }
 
@@ -217,7 +223,7 @@ impl CommandSchemas {
             .peers
             .iter()
             .filter(|(node, peer)| !peer.is_unreachable && members.contains(**node));
-        let behind = reachable.filter_map(|(node, peer)| match &peer.other {
+        let behind = reachable.filter_map(|(node, peer)| match peer.differing() {
             Some((schema, Reads::KnownVariants)) => Some((*node, schema)),
             _ => None,
         });

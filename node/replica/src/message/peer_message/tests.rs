@@ -97,7 +97,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
             "11 01 00000000 00000000 00000000 00000000",
         ),
         (
-            PeerMessage::PayloadSchema(PayloadSchema::of::<u8>()),
+            PeerMessage::PayloadSchema(PayloadSchema::decode(&[1, 1, 1, 6])),
             "12 01 01 01 06",
         ),
     ];

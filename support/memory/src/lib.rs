@@ -1,4 +1,5 @@
-//! The memory limit of this process. It comes from Linux's `/proc`, and is absent on other systems.
+//! The memory limit of this process, and its usage. Both come from Linux's `/proc`, and are absent
+//! on other systems.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,41 @@ const VERSION_2_FILES: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", 
 /// `RLIMIT_AS`.
 pub fn memory_limit_bytes() -> Option<u64> {
     system_limit(&read).into_iter().chain(process_limit()).min()
+}
+
+/// The memory of this process at one moment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MemoryUsage {
+    /// The memory that the process has written and that no file backs, in bytes.
+    pub used_bytes: u64,
+    /// The further memory that the process can get, in bytes.
+    pub free_bytes: u64,
+}
+
+impl MemoryUsage {
+    /// Returns the current usage, or `None` if the system does not tell it.
+    pub fn now() -> Option<Self> {
+        Self::read(&read, process_limit())
+    }
+
+    fn read(read: &dyn Fn(&Path) -> Option<String>, process_limit: Option<u64>) -> Option<Self> {
+        let bytes = |path: &str, label| {
+            number_after(&read(path.as_ref())?, label).map(|kib| kib.saturating_mul(1024))
+        };
+        let used_bytes = bytes("/proc/self/status", "RssAnon:")?;
+        let below_system_limit = system_limit(read)?.saturating_sub(used_bytes);
+        // The limits of a process also count the memory that it has only reserved.
+        let reserved = bytes("/proc/self/status", "VmData:").unwrap_or(used_bytes);
+        let below_process_limit = process_limit.map(|limit| limit.saturating_sub(reserved));
+        let limits = [below_process_limit, bytes("/proc/meminfo", "MemAvailable:")];
+        Some(Self {
+            used_bytes,
+            free_bytes: limits
+                .into_iter()
+                .flatten()
+                .fold(below_system_limit, u64::min),
+        })
+    }
 }
 
 fn read(path: &Path) -> Option<String> {
@@ -122,6 +158,25 @@ mod tests {
                 .find(|(name, _)| path == Path::new(name))
         };
         system_limit(&|path| find(path).map(|(_, text)| (*text).to_owned()))
+    }
+
+    #[test]
+    fn free_memory_is_lowest_room_below_any_limit() {
+        let free_kib = |available_kib: u64, process_limit_kib: Option<u64>| {
+            let read = |path: &Path| match path.to_str()? {
+                "/proc/meminfo" => {
+                    Some(format!("MemTotal: 90 kB\nMemAvailable: {available_kib} kB"))
+                }
+                "/proc/self/status" => Some("VmData:\t30 kB\nRssAnon:\t10 kB".to_owned()),
+                _ => None,
+            };
+            let usage = MemoryUsage::read(&read, process_limit_kib.map(|kib| kib << 10))?;
+            assert_eq!(usage.used_bytes, 10 << 10);
+            Some(usage.free_bytes >> 10)
+        };
+        assert_eq!(free_kib(85, None), Some(80));
+        assert_eq!(free_kib(50, None), Some(50));
+        assert_eq!(free_kib(50, Some(70)), Some(40));
     }
 
     #[test]
