@@ -62,6 +62,7 @@
 mod any_log;
 mod disk;
 mod driver;
+mod executable;
 #[cfg(test)]
 mod fixtures;
 mod handle;

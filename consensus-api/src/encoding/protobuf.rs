@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
 use prost::{DecodeError, Message};
+use quorate_serde_check::TypeSchema;
 use quorate_serde_check::round_trip::mismatch::refusal;
 
 use crate::encoding::payload::too_large;
@@ -49,6 +50,10 @@ impl<T: Message + Default + 'static> Payload for Protobuf<T> {
             .map(Self)
             .map_err(|error| PayloadError(error.to_string()))
     }
+
+    fn type_schema() -> TypeSchema {
+        TypeSchema::of_protobuf::<T>()
+    }
 }
 
 /// Writes `state`, after verifying that its encoding decodes again.
@@ -73,5 +78,9 @@ impl<S: Send + 'static, T: From<S> + Into<S> + Message + Default> StateFormat<S>
         let read = T::decode(bytes.as_slice());
         read.map(T::into)
             .map_err(|error| Failure(format!("the snapshot does not decode: {error}")))
+    }
+
+    fn format_schema() -> TypeSchema {
+        TypeSchema::of_protobuf::<T>()
     }
 }

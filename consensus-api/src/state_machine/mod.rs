@@ -139,7 +139,8 @@ pub trait StateMachine: Send + 'static {
 
     /// Verifies a snapshot in the format of `version` by restoring it into an empty state machine.
     /// Implement it as `Self::default().restore_at(version, from)`, or create the empty state
-    /// machine in another way.
+    /// machine in another way. It runs beside the live state, so if `restore` writes to a disk or
+    /// to shared data, only decode the bytes.
     ///
     /// The node verifies each snapshot of up to 8 MiB. Of the larger snapshots, it verifies the
     /// first of each version and then every sixteenth, if its memory has room for a second state. A

@@ -5,8 +5,11 @@
 //! repeat the latest agreed schema, and so do backups and archives. Every program that applies such
 //! an entry or restores such a snapshot is checked against it.
 
+use std::any::{TypeId, type_name};
+use std::num::NonZeroU32;
+
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::{Incompatibility, Payload, StateMachine, Wire};
+use quorate_consensus_api::{Incompatibility, Payload, PayloadError, Raw, StateMachine, Wire};
 use quorate_serde_check::{Edit, EditKind, PayloadSchema, TypeSchema};
 
 /// The remedy for a changed command or response.
@@ -16,8 +19,8 @@ const APPEND_VARIANT: &str = "undo that edit, and add a variant at the end of th
 const CONVERT_STATE: &str = "undo that edit, or raise `machine_version` and keep the earlier type, \
                              as in `snapshot_with_serde!(0 => Earlier, 1 => Self)`";
 /// The remedy for a new field in JSON.
-const RAISE_VERSION: &str = "raise `machine_version`, because a member with the earlier type would \
-                             ignore the field";
+const RAISE_VERSION: &str = "give the field `#[serde(default)]`, raise `machine_version`, and return \
+                             that version from `version_needed` for the commands that set the field";
 
 /// The schemas of a state machine's types.
 #[derive(Clone, Debug)]
@@ -137,6 +140,10 @@ pub struct ProgramSchema {
     pub(crate) commands: PayloadSchema,
     /// The function [`Payload::is_known_to`] of the commands.
     pub(crate) is_known_to: fn(&PayloadSchema, &[u8]) -> bool,
+    /// Decodes a command, and encodes it again.
+    pub(crate) reencode: fn(Bytes) -> Result<Bytes, PayloadError>,
+    /// The digest of the executable, if `commands` cannot tell which commands decode.
+    pub(crate) executable: Option<NonZeroU32>,
     /// The encoded [`ServiceSchema`] of the program's version. Empty if no type has a schema.
     pub(crate) service: Bytes,
     /// The checksum of `service`, or 0 if that is empty.
@@ -145,20 +152,30 @@ pub struct ProgramSchema {
 
 impl Default for ProgramSchema {
     fn default() -> Self {
-        Self::of_commands::<quorate_consensus_api::Raw>()
+        Self::of_commands::<Raw>()
     }
 }
 
 impl ProgramSchema {
-    /// Derives the schema of the program `S`, whose state machine has `version`.
-    pub fn of<S: StateMachine>(version: u32) -> Self {
-        Self::of_commands::<S::Command>().with_service(&ServiceSchema::of::<S>(version))
+    /// Derives the schema of the program `S`, whose state machine has `version`. `executable`
+    /// returns a checksum of the running executable, and is called only if that is needed.
+    pub fn of<S: StateMachine>(version: u32, executable: fn() -> u32) -> Self {
+        let mut schema = Self::of_commands::<S::Command>();
+        let always_decodes = TypeId::of::<S::Command>() == TypeId::of::<Raw>();
+        if !always_decodes && !schema.commands.named().is_complete() {
+            // One executable may contain several programs.
+            let digest = crc32c::crc32c_append(executable(), type_name::<S::Command>().as_bytes());
+            schema.executable = NonZeroU32::new(digest).or(Some(NonZeroU32::MIN));
+        }
+        schema.with_service(&ServiceSchema::of::<S>(version))
     }
 
     pub(crate) fn of_commands<C: Payload>() -> Self {
         Self {
             commands: C::schema(),
             is_known_to: C::is_known_to,
+            reencode: |command| C::decode(command)?.into_bytes(),
+            executable: None,
             service: Bytes::new(),
             digest: 0,
         }
@@ -176,9 +193,9 @@ impl ProgramSchema {
         }
     }
 
-    /// Returns whether any type of the program has a schema.
-    pub const fn is_known(&self) -> bool {
-        self.digest != 0
+    /// Returns the encoded schema of the service, which is empty if no type has a schema.
+    pub const fn encoded(&self) -> &Bytes {
+        &self.service
     }
 
     /// Returns whether the members should agree on this program's schema in place of the encoded

@@ -20,6 +20,7 @@ use quorate_serde_check::PayloadSchema;
 use tokio::sync::mpsc::{UnboundedSender, WeakSender};
 use tokio::sync::oneshot;
 
+use crate::executable::executable_digest;
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
@@ -88,7 +89,7 @@ impl ServiceType {
             name: type_name::<S>(),
             machine_type: TypeId::of::<S>(),
             command_schema: S::Command::schema,
-            program_schema: ProgramSchema::of::<S>,
+            program_schema: |version| ProgramSchema::of::<S>(version, executable_digest),
             check_command: check_command::<S>,
         }
     }

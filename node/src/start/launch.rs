@@ -155,9 +155,13 @@ pub(super) fn launch<E: Engine>(
         )?,
     };
     let schema = program_schema(&service, &applier, group_setup.as_ref());
-    if schema.is_known() {
-        check_logged_schema(&mut applier, &recovered.outline, &storage.reader(), node)?;
-    }
+    check_logged_schema(
+        &schema,
+        &mut applier,
+        &recovered.outline,
+        &storage.reader(),
+        node,
+    )?;
     applier.compare_every(config.compare_every_entries);
     if applier.persisted_index().is_some() {
         // After a crash, a state that persists itself must not be ahead of the log.

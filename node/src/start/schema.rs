@@ -31,32 +31,31 @@ pub(super) fn program_schema(
     }
 }
 
-/// Checks the program against the first schema in the log, unless the snapshot had a schema. So a
-/// changed program fails before it applies the commands that precede that schema.
+/// Checks the program against the schemas in the log after the snapshot, up to the program's `own`
+/// schema. So a changed program fails before it applies or proposes any command.
 ///
 /// A failed read ends the search. The running node repairs or reports the damage, and checks the
 /// schema when it applies its entry.
 pub(super) fn check_logged_schema(
+    own: &ProgramSchema,
     applier: &mut AnyApplier,
     summary: &LogSummary,
     reader: &impl LogReader,
     node: NodeId,
 ) -> Result<(), StartError> {
-    if !applier.agreed_schema().is_empty() {
-        return Ok(());
-    }
+    let mut latest = applier.agreed_schema().clone();
     let mut next = summary.snapshot_index().next();
     let mut bytes_max = FIRST_READ_BYTES;
-    while let Some(run) = summary.runs().iter().find(|run| run.last >= next) {
+    while !own.encoded().is_empty()
+        && latest != own.encoded()
+        && let Some(run) = summary.runs().iter().find(|run| run.last >= next)
+    {
         let range = next.max(run.first)..run.last.next();
         let read = block_on_timeout(reader.read(range, bytes_max), READ_TIMEOUT);
         let entries = read.and_then(Result::ok).unwrap_or_default();
         for entry in &entries {
-            match applier.check_schema_in(entry) {
-                Ok(false) => {}
-                Ok(true) => return Ok(()),
-                Err(failure) => return Err(refusal(applier, node, failure)),
-            }
+            let checked = applier.check_schema_in(entry, &mut latest);
+            checked.map_err(|failure| refusal(applier, node, failure))?;
         }
         next = entries
             .last()

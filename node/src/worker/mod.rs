@@ -254,7 +254,7 @@ impl Worker {
                 }
                 // The applier replaces its schema as a whole, so the address identifies it.
                 let schema = self.applier.agreed_schema();
-                if !std::ptr::eq(&**schema, &*self.schema) {
+                if schema.as_ptr_range() != self.schema.as_ptr_range() {
                     self.schema = schema.clone();
                     feedback.push(Feedback::Schema(schema.clone()));
                 }

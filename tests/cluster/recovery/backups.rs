@@ -271,9 +271,11 @@ struct Names(Vec<String>);
 
 impl StateMachine for Names {
     type Command = (u64, Vec<u8>);
-    type Response = ();
+    type Response = u64;
 
-    fn apply(&mut self, _: ApplyContext, _: Self::Command) {}
+    fn apply(&mut self, _: ApplyContext, _: Self::Command) -> u64 {
+        0
+    }
 
     snapshot_with_serde!();
 }
@@ -297,10 +299,12 @@ struct IgnoresState;
 
 impl StateMachine for IgnoresState {
     type Command = (u64, Vec<u8>);
-    type Response = ();
+    type Response = u64;
     type Snapshot = SerdeSnapshot<()>;
 
-    fn apply(&mut self, _: ApplyContext, _: Self::Command) {}
+    fn apply(&mut self, _: ApplyContext, _: Self::Command) -> u64 {
+        0
+    }
 
     fn snapshot(&self) -> Self::Snapshot {
         SerdeSnapshot(())

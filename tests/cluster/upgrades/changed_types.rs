@@ -3,6 +3,7 @@
 use std::io::Cursor;
 use std::marker::PhantomData;
 
+use futures::future::join_all;
 use quorate::admin::NewCluster;
 use quorate::backup::restore_backup;
 use quorate::client::Remote;
@@ -31,6 +32,7 @@ quorate_tests::on_every_engine! { on_engine:
     rename_and_appended_variants_become_the_agreed_schema,
     changed_member_stays_out_and_others_keep_serving,
     json_variant_waits_for_all_members_and_field_needs_version,
+    command_without_schema_is_refused_until_all_members_decode_it,
     changed_state_is_refused_by_restore_and_rehearsal,
     checkpoint_after_restart_has_the_agreed_schema,
     group_with_changed_type_is_refused,
@@ -54,8 +56,9 @@ where
 
 /// Defines enums of commands. Each variant has a field of cents, and the sign of its effect.
 macro_rules! bookings {
-    ($($name:ident { $($variant:ident { $field:ident: $type:ty $(, $other:ident)? } * $sign:literal,)+ })+) => {$(
+    ($($(#[$attribute:meta])? $name:ident { $($variant:ident { $field:ident: $type:ty $(, $other:ident)? } * $sign:literal,)+ })+) => {$(
         #[derive(Serialize, Deserialize, PartialEq, Debug)]
+        $(#[$attribute])?
         enum $name {
             $($variant { $field: $type, $(#[serde(default)] $other: u8)? },)+
         }
@@ -63,7 +66,7 @@ macro_rules! bookings {
         impl Booking for $name {
             fn cents(self) -> i64 {
                 match self {
-                    $(Self::$variant { $field, .. } => $sign * i64::from($field),)+
+                    $(Self::$variant { $field, .. } => i64::from($field).saturating_mul($sign),)+
                 }
             }
         }
@@ -78,6 +81,10 @@ bookings! {
     Longer { Pay { sum: u32 } * 1, Withdraw { cents: u32 } * -1, Bonus { cents: u32 } * 1, Fine { cents: u32 } * -1, }
     LongerSwapped { Pay { sum: u32 } * 1, Withdraw { cents: u32 } * -1, Fine { cents: u32 } * -1, Bonus { cents: u32 } * 1, }
     WithBonus { Bonus { cents: u32 } * 1, Deposit { cents: u32 } * 1, Withdraw { cents: u32 } * -1, }
+    #[serde(tag = "op")]
+    Tagged { Deposit { cents: u32 } * 1, }
+    #[serde(tag = "op")]
+    TaggedBonus { Deposit { cents: u32 } * 1, Bonus { cents: u32 } * 1, }
 }
 
 /// An account with the commands `C`, a balance of the type `B`, and the version `V`.
@@ -219,14 +226,20 @@ async fn rename_and_appended_variants_become_the_agreed_schema<E: Engine>() {
     node.shutdown().await;
 
     let node = start::<Bank<Longer>, E>(&setup, 1);
+    // The node proposes its schema once it knows that it has applied the old log.
     for _ in 0..2 {
         node.propose(Longer::Bonus { cents: 5 }).await.unwrap();
-        node.take_snapshot().await.unwrap();
+        let last = node.status().last;
+        eventually("the status", async || node.status().applied >= last).await;
     }
     assert_eq!(balance(&node).await, 310);
     node.shutdown().await;
     let moved = "`Fine` is now in the place of `Bonus`";
     assert_refused::<Bank<LongerSwapped>, E>(&setup, 1, moved);
+    let node = start::<Bank<Longer>, E>(&setup, 1);
+    assert_eq!(balance(&node).await, 310);
+    node.take_snapshot().await.unwrap();
+    node.shutdown().await;
 
     // A rollback keeps the schema, because the log may hold the appended variants.
     let node = start::<Bank<Original>, E>(&setup, 1);
@@ -281,11 +294,51 @@ async fn json_variant_waits_for_all_members_and_field_needs_version<E: Engine>()
     assert_eq!(balance(&three).await, 320);
     let deposit = Json(WithFee::Deposit { cents: 1, fee: 0 });
     three.propose(deposit).await.unwrap();
+    // The other members would ignore the fee.
+    let reason = refused(&three, Json(WithFee::Deposit { cents: 1, fee: 7 })).await;
+    assert!(reason.contains("does not know this command"), "{reason}");
     for node in [&one, &two] {
         assert_eq!(balance(node).await, 321);
     }
     stop([one, two]).await;
     three.shutdown().await;
+}
+
+async fn command_without_schema_is_refused_until_all_members_decode_it<E: Engine>() {
+    let setup = on_files::<E>();
+    let deposit = || Json(TaggedBonus::Deposit { cents: 1 });
+    let bonus = || Json(TaggedBonus::Bonus { cents: 100 });
+    let [one, two] = [1, 2].map(|id| start::<Bank<Json<Tagged>>, E>(&setup, id));
+    let three = start::<Bank<Json<TaggedBonus>>, E>(&setup, 3);
+    wait_for_agreed_version([&three]).await;
+    for leader in [1, 3] {
+        eventually("a new leader", async || {
+            !E::CAPABILITIES.leadership_transfer
+                || three
+                    .transfer_leadership(Some(NodeId(leader)))
+                    .await
+                    .is_ok()
+        })
+        .await;
+        // The commands share a batch, and only the bonus is refused.
+        let commands = [deposit(), bonus(), deposit()];
+        let [first, second, third] = &join_all(commands.map(|it| three.propose(it))).await[..]
+        else {
+            unreachable!()
+        };
+        assert_eq!((first, third), (&Ok(()), &Ok(())));
+        let error = second.as_ref().unwrap_err().to_string();
+        assert!(error.contains("does not know this command"), "{error}");
+    }
+    assert_eq!(balance(&two).await, 4);
+
+    // A member that is down holds back no command.
+    one.shutdown().await;
+    two.shutdown().await;
+    let two = start::<Bank<Json<TaggedBonus>>, E>(&setup, 2);
+    assert_eq!(balance(&two).await, 4);
+    eventually("a bonus", async || three.propose(bonus()).await).await;
+    stop([two, three]).await;
 }
 
 async fn changed_state_is_refused_by_restore_and_rehearsal<E: Engine>() {

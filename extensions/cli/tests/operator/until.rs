@@ -270,11 +270,11 @@ struct FaultyMigration(DiskJobs);
 
 impl DiskStateMachine for FaultyMigration {
     type Command = Command;
-    type Response = ();
+    type Response = quorate_tests::jobs::Response;
 
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         assert_eq!(batch.version(), 0, "the migration fails");
-        batch.apply(|_, _| Ok(())).map(drop)
+        batch.apply(|_, _| Ok((0, String::new()))).map(drop)
     }
 
     fn record(&self, key: u32) -> Result<Option<Vec<u8>>, DiskError> {

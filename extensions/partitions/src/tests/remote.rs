@@ -669,7 +669,11 @@ async fn client_with_changed_type_is_refused() {
 async fn partition_stores_schema_of_its_state_machine() {
     let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts_on_files();
     let host = setup.start_host(1);
-    let partitions = Partitions::<Table>::open(&host).hosts([1]).start().unwrap();
+    let partitions = Partitions::<Table>::open(&host)
+        .hosts([1])
+        .by_range(["i"])
+        .start()
+        .unwrap();
     partitions.ready().await.unwrap();
     assert_eq!(partitions.propose(Append(vec!["a".into()], 2)).await, Ok(1));
     let replica = partitions.context().replica(GroupId(1)).unwrap();

@@ -55,15 +55,18 @@ fn operation_refused_after_lost_response_has_unknown_outcome() {
 pub(super) fn world_with_full_disks() -> World {
     let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
     world.sim.run_for(5 * SECOND);
-    for host in 1..=3 {
-        assert!(world.sim.limit_free_space(host, 0));
+    // The logs still have room in their preallocated files, and free more by compacting.
+    for _ in 0..1000 {
+        for host in 1..=3 {
+            assert!(world.sim.limit_free_space(host, 0));
+        }
+        let append = Append(vec![vec![b'a'; 200].into()], 1);
+        let outcome = world.on(1, async move |actor| actor.partitions.propose(append).await);
+        if outcome.is_err() {
+            return world;
+        }
     }
-    // The logs still have room in their preallocated files.
-    world.on(1, async |actor| {
-        let append = || Append(vec![vec![b'a'; 200].into()], 1);
-        while actor.partitions.propose(append()).await.is_ok() {}
-    });
-    world
+    panic!("the disks do not become full");
 }
 
 #[test]

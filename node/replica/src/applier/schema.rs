@@ -19,44 +19,53 @@ impl AnyApplier {
         self.supported_version.machine
     }
 
-    /// Checks this program against the schema in `entry`, which need not be committed. Returns
-    /// whether the entry has a schema.
-    pub fn check_schema_in(&mut self, entry: &Entry) -> Result<bool, Failure> {
-        let agreement = Agreement::in_entry(entry);
-        let Some(schema) = agreement.and_then(|it| ServiceSchema::decode(&it.schema)) else {
-            return Ok(false);
-        };
-        self.check_schema(&schema, &format!("entry {}", entry.index))?;
-        Ok(true)
+    /// Checks this program against the schema in `entry`, which need not be committed. `latest` is
+    /// the encoded schema before `entry`, and becomes the schema after it.
+    pub fn check_schema_in(&mut self, entry: &Entry, latest: &mut Bytes) -> Result<(), Failure> {
+        match Agreement::in_entry(entry) {
+            Some(it) => self.replace_schema(latest, &it.schema, &format!("entry {}", entry.index)),
+            None => Ok(()),
+        }
     }
 
     /// Takes note of an entry that the state contains already. A database does not store the agreed
     /// schema, so it may lack the schema in such an entry.
     pub fn skip(&mut self, entry: &Entry) -> Result<(), Failure> {
-        match Agreement::in_entry(entry) {
-            Some(agreement) => {
-                self.adopt_schema(&agreement.schema, &format!("entry {}", entry.index))
-            }
-            None => Ok(()),
-        }
+        let mut agreed = self.schema.clone();
+        self.check_schema_in(entry, &mut agreed)?;
+        self.schema = agreed;
+        Ok(())
     }
 
     /// Checks this program against the `encoded` schema, and makes that the agreed schema.
-    ///
-    /// Ignores a schema that conflicts with the agreed schema. Members that all run a changed
-    /// program may propose one before they stop, and it must not refuse the correct program.
     pub(super) fn adopt_schema(
         &mut self,
+        encoded: &Bytes,
+        recorded_in: &str,
+    ) -> Result<(), Failure> {
+        let mut agreed = self.schema.clone();
+        self.replace_schema(&mut agreed, encoded, recorded_in)?;
+        self.schema = agreed;
+        Ok(())
+    }
+
+    /// Checks this program against the `encoded` schema, and replaces `latest` with it.
+    ///
+    /// Ignores a schema that conflicts with `latest`. Members that all run a changed program may
+    /// propose such a schema before they stop, and it must not refuse the correct program.
+    fn replace_schema(
+        &mut self,
+        latest: &mut Bytes,
         encoded: &Bytes,
         recorded_in: &str,
     ) -> Result<(), Failure> {
         let Some(schema) = ServiceSchema::decode(encoded) else {
             return Ok(());
         };
-        if ServiceSchema::decode(&self.schema).is_none_or(|agreed| schema.may_replace(&agreed)) {
+        if ServiceSchema::decode(latest).is_none_or(|latest| schema.may_replace(&latest)) {
             self.check_schema(&schema, recorded_in)?;
             // A copy does not keep the buffer of the entry in memory.
-            self.schema = Bytes::copy_from_slice(encoded);
+            *latest = Bytes::copy_from_slice(encoded);
         }
         Ok(())
     }

@@ -8,6 +8,7 @@
 
 mod agreed_schema;
 mod command_schemas;
+mod decode_checks;
 mod finalize;
 
 use std::collections::BTreeMap;
@@ -20,8 +21,12 @@ use crate::cluster_version::{ClusterVersion, Upgrade};
 use crate::context::Context;
 use crate::members::versions::agreed_schema::SchemaProposal;
 use crate::members::versions::command_schemas::{CommandSchemas, Digests};
-use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage};
-use crate::message::running_version::RunningVersion;
+use crate::members::versions::decode_checks::DecodeChecks;
+use crate::message::attachment::Attachment;
+use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage, ProbeId};
+use crate::message::running_version::{ProgramDigests, RunningVersion};
+use crate::requests::proposals::Proposals;
+use crate::requests::queue::client_commands;
 
 /// The version of this node, the agreed version, and the versions that other members have reported.
 #[derive(Debug)]
@@ -52,6 +57,8 @@ pub(crate) struct Versions {
     /// Counts changes of [`upgrade`](Self::upgrade).
     changes: u64,
     pub(crate) schemas: CommandSchemas,
+    /// Set once a member has run another executable, if the schema of the commands is incomplete.
+    decode_checks: Option<Box<DecodeChecks>>,
     /// Set while the agreed schema lacks something of this program's schema.
     schema_proposal: Option<Box<SchemaProposal>>,
 }
@@ -73,8 +80,7 @@ struct MemberVersion {
     runs: ClusterVersion,
     /// The highest version that the members may agree on without the operator.
     offers: ClusterVersion,
-    /// The digest of the member's service schema, or 0 if that is unknown.
-    service: u32,
+    program: Option<ProgramDigests>,
 }
 
 impl Versions {
@@ -94,6 +100,7 @@ impl Versions {
             has_no_peers: false,
             changes: 0,
             schemas: CommandSchemas::default(),
+            decode_checks: None,
             schema_proposal: None,
         }
     }
@@ -117,8 +124,10 @@ impl Versions {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
+        let checks = self.decode_checks.as_ref();
         self.deadline
             .min(self.withdraw_at)
+            .min(checks.map_or(Time::MAX, |checks| checks.next_deadline()))
             .min(self.schemas.next_deadline())
     }
 
@@ -130,6 +139,7 @@ impl Versions {
         is_digest_sent
             && !self.is_ahead()
             && !self.schemas.are_mixed()
+            && self.decode_checks.is_none()
             && !self.is_schema_due(self.agreed, members, cx)
             && self.next_deadline() == Time::MAX
     }
@@ -143,6 +153,9 @@ impl Versions {
     /// Discards the version of an unreachable member, which may restart with another version.
     pub(crate) fn peer_unreachable(&mut self, now: Time, node: NodeId) {
         self.schemas.peer_unreachable(node);
+        if let Some(checks) = &mut self.decode_checks {
+            checks.peer_unreachable(node);
+        }
         if let Some(report @ VersionReport::Runs(..)) = self.reports.get_mut(&node) {
             *report = VersionReport::Pending(now);
             self.changes += 1;
@@ -196,8 +209,66 @@ impl Versions {
 
     /// Returns a digest of this node's schema and version.
     pub(crate) fn program_digest(&self) -> u32 {
-        let Digests { grammar, service } = self.schemas.own_digests();
-        grammar ^ service ^ self.own.machine ^ self.own.core.reverse_bits()
+        let ProgramDigests {
+            service,
+            executable,
+        } = self.own_program();
+        let grammar = self.schemas.own_digests().grammar;
+        grammar ^ service ^ executable ^ self.own.machine ^ self.own.core.reverse_bits()
+    }
+
+    fn own_program(&self) -> ProgramDigests {
+        let own = self.schemas.own();
+        ProgramDigests {
+            service: own.digest,
+            executable: own.executable.map_or(0, u32::from),
+        }
+    }
+
+    /// Refuses the queued commands that another member could not decode, and holds back those for
+    /// which that is not known yet. Returns `false` while no command may be proposed.
+    pub(crate) fn check_commands<P>(
+        &mut self,
+        members: &Membership,
+        proposals: &mut Proposals<P>,
+        cx: &mut Context,
+    ) -> bool {
+        self.decode_checks.take_if(|it| !it.is_needed(members));
+        proposals.needs_checks = self.decode_checks.is_some();
+        if let Some(checks) = &mut self.decode_checks {
+            let me = cx.identity.node;
+            let is_reachable = |node| {
+                node == me || matches!(self.reports.get(&node), Some(VersionReport::Runs(..)))
+            };
+            checks.advance(&is_reachable, members, proposals, cx);
+        }
+        self.schemas.refuse_unreadable(members, proposals, cx)
+    }
+
+    /// Handles the `answer` of `from` to the query `id`.
+    pub(crate) fn decode_answer_received<P>(
+        &mut self,
+        from: NodeId,
+        id: ProbeId,
+        answer: Attachment,
+        proposals: &mut Proposals<P>,
+    ) {
+        if let Some(checks) = &mut self.decode_checks {
+            checks.answer_received(from, id, answer, self.schemas.own(), proposals);
+        }
+    }
+
+    /// Returns whether `entry` has a command that this node cannot decode, although its schema does
+    /// not show that. The sender may not know yet that this node runs another executable.
+    fn has_undecodable(&self, from: NodeId, entry: &Entry) -> bool {
+        let own = self.schemas.own();
+        let runs_same = || {
+            matches!(self.reports.get(&from), Some(VersionReport::Runs(it, _))
+                if it.program == Some(self.own_program()))
+        };
+        own.executable.is_some()
+            && !runs_same()
+            && client_commands(entry.kind, entry.commands()).any(|it| own.reencoded(it).is_none())
     }
 
     /// Returns the response to a forwarded entry whose commands a member cannot decode.
@@ -209,9 +280,9 @@ impl Versions {
         effective: &Membership,
         cx: &mut Context,
     ) -> Option<ForwardRefusal> {
-        if !self
-            .schemas
-            .is_unreadable(from, entry, cx.identity.node, effective)
+        let me = cx.identity.node;
+        if !self.schemas.is_unreadable(from, entry, me, effective)
+            && !self.has_undecodable(from, entry)
         {
             return None;
         }
@@ -291,21 +362,28 @@ impl Versions {
             core: running.core_max,
             ..running.version
         };
-        let service = running.service;
+        let program = running.program;
         let version = MemberVersion {
             runs,
             offers,
-            service,
+            program,
         };
         // A member below the agreed version stops, and must not hold back any command.
-        let digests = if runs.machine < self.agreed.machine {
+        let is_outdated = runs.machine < self.agreed.machine;
+        let digests = if is_outdated {
             Digests::default()
         } else {
             Digests {
                 grammar: running.schema,
-                service,
+                service: program.unwrap_or_default().service,
             }
         };
+        let own = self.own_program().executable;
+        let differs = own != 0 && !is_outdated && program.is_some_and(|it| it.executable != own);
+        if differs || self.decode_checks.is_some() {
+            let checks = self.decode_checks.get_or_insert_default();
+            checks.record_executable(from, differs);
+        }
         let is_same_version = runs.machine == self.own.machine;
         if self
             .schemas
@@ -338,12 +416,11 @@ impl Versions {
 
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
-        let Digests { grammar, service } = self.schemas.own_digests();
         let running = RunningVersion {
             version: self.own,
-            schema: grammar,
+            schema: self.schemas.own_digests().grammar,
             core_max: self.own.core,
-            service,
+            program: Some(self.own_program()),
         };
         let message: NodeMessage = PeerMessage::Version {
             version: self.offered(),
@@ -485,7 +562,7 @@ mod tests {
             version: version(offers.core, 1),
             schema: 0,
             core_max: 2,
-            service: 0,
+            program: None,
         };
         let members = voters(&[1, 2, 3]);
         for node in [2, 3] {

@@ -107,6 +107,12 @@ pub(crate) enum PeerMessage<M> {
     /// The sender's command schema. It is sent to a member that has reported its version and has a
     /// different schema.
     PayloadSchema(PayloadSchema),
+    /// Asks whether the receiver can decode the commands in the attachment, which is a list. It is
+    /// sent only to a member that has reported the digests of its program.
+    DecodeQuery(ProbeId),
+    /// The response to a `DecodeQuery`. The attachment lists the commands that the sender cannot
+    /// decode, or encodes differently.
+    DecodeAnswer(ProbeId),
     /// A learner's applied index, for its leader. It is sent only in a cluster with an ID.
     Applied(Index),
     /// A message of leader placement.
@@ -127,7 +133,7 @@ pub(crate) enum PeerMessage<M> {
     InTransit(Index),
 }
 
-/// The ID of a [`PeerMessage::Probe`].
+/// The ID of a [`PeerMessage::Probe`], or of a [`PeerMessage::DecodeQuery`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ProbeId {
     /// The incarnation of the node that sent the probe.
@@ -184,7 +190,10 @@ impl<M: Message> PeerMessage<M> {
     pub(crate) fn lane(&self) -> Lane {
         match self {
             Self::Engine(message) => message.lane(),
-            Self::Forward { .. } | Self::Probe(_) => Lane::Data,
+            Self::Forward { .. }
+            | Self::Probe(_)
+            | Self::DecodeQuery(_)
+            | Self::DecodeAnswer(_) => Lane::Data,
             Self::Chunk { .. } => Lane::Bulk,
             Self::ForwardRefused { .. }
             | Self::AdminRequest { .. }

@@ -16,24 +16,38 @@ pub(crate) struct RunningVersion {
     pub(crate) schema: u32,
     /// The highest level of quorate that the member supports.
     pub(crate) core_max: u32,
-    /// The digest of the program's service schema, or 0 if that is unknown.
-    pub(crate) service: u32,
+    /// `None` from release 0.1.3.
+    pub(crate) program: Option<ProgramDigests>,
 }
 
-wire!(RunningVersion { version, schema, core_max, service as ZeroIfMissing });
+wire!(RunningVersion { version, schema, core_max, program as NoneIfMissing });
 
-/// A number that release 0.1.3 does not send.
-struct ZeroIfMissing;
+/// The checksums by which members find that they run different programs.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct ProgramDigests {
+    /// The digest of the service schema, or 0 if that is unknown.
+    pub(crate) service: u32,
+    /// The digest of the executable, or 0 if the schema of the commands is complete.
+    pub(crate) executable: u32,
+}
 
-impl Encoding<u32> for ZeroIfMissing {
-    fn put(number: &u32, out: &mut BytesMut) {
-        if *number != 0 {
-            number.put(out);
+wire!(ProgramDigests {
+    service,
+    executable
+});
+
+/// The encoding of an optional last field, which is present if any bytes remain.
+struct NoneIfMissing;
+
+impl<T: Wire> Encoding<Option<T>> for NoneIfMissing {
+    fn put(field: &Option<T>, out: &mut BytesMut) {
+        if let Some(field) = field {
+            field.put(out);
         }
     }
 
-    fn take(from: &mut Bytes) -> Result<u32, MessageError> {
-        Ok(u32::take(from).unwrap_or_default())
+    fn take(from: &mut Bytes) -> Result<Option<T>, MessageError> {
+        Ok(T::take(from).ok())
     }
 }
 
@@ -64,17 +78,20 @@ mod tests {
             },
             schema: 9,
             core_max: 2,
-            service: 0,
+            program: None,
         };
         let bytes = hex("01000000 07000000 09000000 02000000");
         assert_eq!(running.attachment().into_bytes(), bytes);
         let longer = hex("01000000 07000000 09000000 02000000 ff");
         assert_eq!(RunningVersion::decode(longer.into()), Some(running));
         let with_service = RunningVersion {
-            service: 5,
+            program: Some(ProgramDigests {
+                service: 5,
+                executable: 6,
+            }),
             ..running
         };
-        let longer = hex("01000000 07000000 09000000 02000000 05000000");
+        let longer = hex("01000000 07000000 09000000 02000000 05000000 06000000");
         assert_eq!(with_service.attachment().into_bytes(), longer);
         assert_eq!(RunningVersion::decode(longer.into()), Some(with_service));
         for len in 0..bytes.len() {

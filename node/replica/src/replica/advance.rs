@@ -156,8 +156,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && !self
                 .members
                 .versions
-                .schemas
-                .refuse_unreadable(effective, proposals, &mut self.cx)
+                .check_commands(effective, proposals, &mut self.cx)
         {
             return;
         }

@@ -271,6 +271,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .addresses_received(from, &known, effective, cx);
             }
             M::PayloadSchema(form) => members.versions.record_schema(cx.now, from, form),
+            M::DecodeQuery(id) => members.versions.schemas.own().answer(from, id, body, cx),
+            M::DecodeAnswer(id) => {
+                let proposals = &mut self.requests.proposals;
+                members
+                    .versions
+                    .decode_answer_received(from, id, body, proposals);
+            }
             M::Version { version, asks } => self.version_received(from, version, asks, body),
             M::Placement(message) => self.placement_received(from, message),
             M::Impaired(impairment) => self.succession.report_received(from, impairment),

@@ -48,6 +48,8 @@ pub(crate) struct Proposals<P> {
     next_expiry: Time,
     /// Whether a backlog of the state machine is the reason why commands time out.
     pub(crate) is_apply_behind: bool,
+    /// Whether a batch may be proposed only once it is [checked](Self::mark_checked).
+    pub(crate) needs_checks: bool,
     /// Proposals that have failed without a response from the state machine.
     pub(crate) failed: Vec<(P, Error)>,
     pub(crate) observer: StageObserver<P>,
@@ -65,6 +67,8 @@ struct PendingBatch<P> {
     /// The stage that was last reported for the tickets.
     stage: Stage,
     progress: Progress,
+    /// Whether the other members are known to decode the commands.
+    is_checked: bool,
 }
 
 /// Reason for an unknown outcome: the request timed out.
@@ -95,6 +99,7 @@ impl<P> Proposals<P> {
             oldest: Generation::ZERO,
             next_expiry: Time::MAX,
             is_apply_behind: false,
+            needs_checks: false,
             failed: Vec::new(),
             observer: |_, _, _| {},
             awaited: AwaitedEvents::new(),
@@ -157,6 +162,9 @@ impl<P> Proposals<P> {
     /// which may have been lost.
     #[inline]
     pub(crate) fn may_propose(&self) -> bool {
+        if self.awaits_check() {
+            return false;
+        }
         if self.retries.is_empty() {
             return !self.is_idle();
         }
@@ -184,6 +192,9 @@ impl<P> Proposals<P> {
     /// Returns the next entry to propose, if any, and marks it as in flight.
     pub(crate) fn next_entry(&mut self, wall: LogTime, generation: Generation) -> Option<Entry> {
         let mut pending = loop {
+            if self.awaits_check() {
+                return None;
+            }
             match self.retries.pop_first() {
                 // A later batch took effect while this one waited for its retry.
                 Some(pending) if pending.order < self.newest_applied => {
@@ -218,7 +229,32 @@ impl<P> Proposals<P> {
             batch,
             stage: Stage::Queue,
             progress: Progress::default(),
+            is_checked: false,
         })
+    }
+
+    /// Returns whether the next batch waits for its check.
+    fn awaits_check(&self) -> bool {
+        self.needs_checks && self.retries.values().next().is_none_or(|it| !it.is_checked)
+    }
+
+    /// Returns the order number and the client commands of the first batch that is not checked. A
+    /// new batch waits for its check among the retries.
+    pub(crate) fn next_unchecked(&mut self) -> Option<(u64, impl Iterator<Item = Bytes> + use<P>)> {
+        if self.retries.values().all(|pending| pending.is_checked) {
+            let pending = self.next_batch()?;
+            self.next_expiry = self.next_expiry.min(pending.batch.deadline);
+            self.retries.insert(pending.order, pending);
+        }
+        let pending = self.retries.values().find(|pending| !pending.is_checked)?;
+        Some((pending.order, pending.batch.commands()))
+    }
+
+    /// Records that the other members decode the commands that remain in the batch `order`.
+    pub(crate) fn mark_checked(&mut self, order: u64) {
+        if let Some(pending) = self.retries.get_mut(order) {
+            pending.is_checked = true;
+        }
     }
 
     /// Returns whether this incarnation of this node created `proposal`.
@@ -288,7 +324,9 @@ impl<P> Proposals<P> {
 
     /// Schedules the retry of a batch that did not take effect. If a later batch took effect, a
     /// retry would reorder them, so the batch fails.
-    fn retry(&mut self, pending: PendingBatch<P>) {
+    fn retry(&mut self, mut pending: PendingBatch<P>) {
+        // The leader may have refused the batch because it cannot decode a command.
+        pending.is_checked = false;
         if pending.order > self.newest_applied {
             self.retries.insert(pending.order, pending);
             self.awaited.has_new_retries = true;

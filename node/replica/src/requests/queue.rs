@@ -23,14 +23,16 @@ const LENGTH_PREFIX_BYTES: usize = 4;
 pub(crate) fn client_commands(kind: EntryKind, commands: Commands) -> impl Iterator<Item = Bytes> {
     commands
         .filter(move |_| kind.has_commands())
-        .filter_map(move |command| {
-            let mut command = command.ok()?;
-            if kind == EntryKind::Sessions {
-                let header = RequestHeader::decode(&mut command).ok()?;
-                return header.has_command().then_some(command);
-            }
-            Some(command)
-        })
+        .filter_map(move |request| client_command(kind, request.ok()?))
+}
+
+/// Returns the client command in a `request` of an entry of `kind`, if it has one.
+fn client_command(kind: EntryKind, mut request: Bytes) -> Option<Bytes> {
+    if kind == EntryKind::Sessions {
+        let header = RequestHeader::decode(&mut request).ok()?;
+        return header.has_command().then_some(request);
+    }
+    Some(request)
 }
 
 /// Commands in the order of their arrival. `P` is the *ticket* of a command: a value of the driver,
@@ -133,7 +135,7 @@ impl<P> ProposalBatch<P> {
     }
 
     /// Removes the commands that `selects` matches, and returns their tickets. If any command
-    /// matches in an entry with session requests or atomic batches, all commands are removed.
+    /// matches in an entry with atomic batches, all commands are removed.
     pub(crate) fn take_where(&mut self, selects: impl Fn(&[u8]) -> bool) -> Vec<P> {
         if !self.commands().any(|command| selects(&command)) {
             return Vec::new();
@@ -149,7 +151,7 @@ impl<P> ProposalBatch<P> {
             ..
         } = std::mem::replace(self, rest);
         let count = count - expired.count;
-        if kind != EntryKind::Commands || count as usize != tickets.len() {
+        if count as usize != tickets.len() {
             return tickets;
         }
         let commands = Commands::new(count, body.slice(expired.bytes..)).filter_map(Result::ok);
@@ -167,7 +169,8 @@ impl<P> ProposalBatch<P> {
             {
                 self.later_deadlines.push_back((position, deadline));
             }
-            if selects(&command) || Commands::push(&mut body, &command).is_err() {
+            let is_selected = client_command(kind, command.clone()).is_some_and(|it| selects(&it));
+            if is_selected || Commands::push(&mut body, &command).is_err() {
                 taken.push(ticket);
             } else {
                 self.count += 1;

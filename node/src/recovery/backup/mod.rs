@@ -222,6 +222,13 @@ pub enum BackupError {
     OfPartitions,
     /// The file is a backup of a single group, and not of partitions.
     OfGroup,
+    /// The program has changed the type of its commands since it took the backup.
+    ChangedCommands {
+        /// The name of the Rust type.
+        type_name: &'static str,
+        /// The change, with the name of the field or the variant.
+        edit: String,
+    },
     /// The file is a snapshot of etcd or of `quorate-etcd`.
     OfEtcd,
 }
@@ -281,6 +288,10 @@ impl Explain for BackupError {
             ),
             Self::OfGroup => Explanation::new("this is a backup of a single group")
                 .with_remedy("use `quorate restore`, or `quorate backup --check`"),
+            Self::ChangedCommands { type_name, edit } => Explanation::new(format!(
+                "this program has changed `{type_name}`, the type of its commands: {edit}"
+            ))
+            .with_remedy("undo that edit, or use the program that wrote the backup"),
             Self::OfEtcd => Explanation::new("this is a snapshot of etcd or quorate-etcd")
                 .with_remedy("use `quorate-etcd snapshot restore`, or `etcdctl snapshot status`"),
         }

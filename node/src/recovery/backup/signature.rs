@@ -36,6 +36,14 @@ impl ServiceSignature {
         if self.commands.reads(&writer.commands) != Reads::Nothing {
             return Ok(());
         }
+        let own = self.commands.named();
+        let edit = own.breaking_edit_since(writer.commands.named());
+        if let Some(edit) = edit.filter(|_| self.name == writer.name) {
+            return Err(BackupError::ChangedCommands {
+                type_name: own.name(),
+                edit: edit.to_string(),
+            });
+        }
         Err(BackupError::Foreign {
             what: "service",
             found: writer.name.clone(),

@@ -16,24 +16,11 @@ pub mod mismatch;
 mod probe;
 pub mod schema;
 
-use std::fmt;
-
-use serde::{Deserialize, Serialize};
-
 /// A serde format.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Format {
     /// The compact binary format postcard.
     Postcard,
     /// JSON, as `serde_json` writes it.
     Json,
-}
-
-impl fmt::Display for Format {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Postcard => "postcard",
-            Self::Json => "JSON",
-        })
-    }
 }

@@ -52,7 +52,10 @@ pub(super) enum Request {
     Any(&'static str),
     Scalar(Scalar),
     Option,
-    Sequence,
+    Sequence {
+        /// Whether the type is named like a set, which drops duplicates.
+        is_set: bool,
+    },
     Map,
     Tuple(usize),
     Struct(&'static [&'static str]),
@@ -305,7 +308,9 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let (step, probe) = self.enter(Request::Sequence, type_name::<V>())?;
+        let outer = type_name::<V::Value>().split_once('<');
+        let is_set = outer.is_some_and(|(outer, _)| outer.ends_with("Set"));
+        let (step, probe) = self.enter(Request::Sequence { is_set }, type_name::<V>())?;
         visitor.visit_seq(Parts {
             probe,
             step,

@@ -6,7 +6,7 @@
 
 use std::any::TypeId;
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use quorate_lock::lock;
@@ -84,6 +84,8 @@ pub(crate) struct FieldOrVariant {
 pub struct Schema {
     pub(crate) nodes: Vec<Node>,
     pub(crate) root: NodeIndex,
+    /// The sequences that are sets.
+    pub(crate) sets: BTreeSet<NodeIndex>,
 }
 
 /// Identifies a schema. A type may request different values from different formats.
@@ -125,6 +127,7 @@ impl Schema {
                 observe,
                 format,
                 nodes: vec![Node::Unknown],
+                sets: BTreeSet::new(),
                 path: Vec::new(),
                 seen: BTreeMap::new(),
             };
@@ -133,6 +136,7 @@ impl Schema {
                 Box::leak(Box::new(Self {
                     nodes: builder.nodes,
                     root,
+                    sets: builder.sets,
                 }))
             })
         });
@@ -159,6 +163,7 @@ struct Builder {
     observe: Observe,
     format: Format,
     nodes: Vec<Node>,
+    sets: BTreeSet<NodeIndex>,
     /// The steps from the whole value to the position that is being probed.
     path: Vec<PathStep>,
     /// The nodes by the type name of their visitor, so that probing a recursive type terminates.
@@ -191,7 +196,10 @@ impl Builder {
             Request::Any(name) => Node::Any(name),
             Request::Scalar(scalar) => Node::Scalar(scalar),
             Request::Option => Node::Option(self.child(PathStep::Some)),
-            Request::Sequence => Node::Sequence(self.child(PathStep::Element(0))),
+            Request::Sequence { is_set } => {
+                self.sets.extend(is_set.then_some(index));
+                Node::Sequence(self.child(PathStep::Element(0)))
+            }
             Request::Map => Node::Map(self.child(PathStep::Key), self.child(PathStep::Value)),
             Request::Tuple(len) if len > TUPLE_ELEMENTS_MAX => Node::Unknown,
             Request::Tuple(len) => Node::Tuple(

@@ -7,8 +7,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 
-use super::{Node, Part, TypeSchema};
-use crate::round_trip::Format;
+use super::{Encoding, Node, Part, TypeSchema};
 use crate::round_trip::schema::{NodeIndex, Scalar};
 
 /// Maximum number of pairs of nodes that are compared. Only schemas that no type has reach it.
@@ -50,7 +49,7 @@ impl TypeSchema {
     /// Returns the edits that have turned the type of `old` into this type, outermost first. Edits
     /// that keep the meaning of all encoded values are omitted, and so are the unknown parts.
     pub fn edits_since(&self, old: &Self) -> Vec<Edit> {
-        let (Some((old_format, old_root)), Some((format, root))) = (old.root, self.root) else {
+        let (Some((old_encoding, old_root)), Some((encoding, root))) = (old.root, self.root) else {
             return Vec::new();
         };
         let mut comparison = Comparison {
@@ -60,14 +59,14 @@ impl TypeSchema {
             seen: BTreeSet::new(),
             edits: Vec::new(),
         };
-        if format == old_format {
+        if encoding == old_encoding {
             comparison.push(old_root, root, String::new());
         } else {
-            let change = format!("was encoded as {old_format}, and is now encoded as {format}");
+            let change = format!("was encoded as {old_encoding}, and is now encoded as {encoding}");
             comparison.record(EditKind::Breaking, "", &change);
         }
         while let Some((old, new, path)) = comparison.pending.pop_front() {
-            comparison.compare(format, old, new, &path);
+            comparison.compare(encoding, old, new, &path);
         }
         comparison.edits
     }
@@ -118,11 +117,16 @@ impl Comparison<'_> {
         self.edits.push(Edit { kind, description });
     }
 
-    fn compare(&mut self, format: Format, old: NodeIndex, new: NodeIndex, path: &str) {
-        let is_postcard = format == Format::Postcard;
+    fn compare(&mut self, encoding: Encoding, old: NodeIndex, new: NodeIndex, path: &str) {
+        let is_postcard = encoding == Encoding::Postcard;
         let old_node = self.old.node(old);
         let new_node = self.new.node(new);
-        if *old_node == Node::Unknown || *new_node == Node::Unknown {
+        // The attributes `tag` and `untagged` change the JSON of an enum.
+        let has_other_tagging = matches!(
+            (old_node, new_node),
+            (Node::Enum(_), Node::Inspected) | (Node::Inspected, Node::Enum(_))
+        );
+        if !(old_node.is_known() && new_node.is_known() || has_other_tagging) {
             return;
         }
         if is_postcard && self.compare_postcard_fields(old, new, path) {
@@ -131,7 +135,9 @@ impl Comparison<'_> {
         match (old_node, new_node) {
             (Node::Scalar(old), Node::Scalar(new)) if old == new => {}
             (Node::Option(old), Node::Option(new)) => self.push(*old, *new, path.to_owned()),
-            (Node::Sequence(old), Node::Sequence(new)) => self.push(*old, *new, inside(path, "[]")),
+            (Node::Sequence(old), Node::Sequence(new)) | (Node::Set(old), Node::Set(new)) => {
+                self.push(*old, *new, inside(path, "[]"));
+            }
             (Node::Map(old_key, old), Node::Map(new_key, new)) => {
                 self.push(*old_key, *new_key, inside(path, "[key]"));
                 self.push(*old, *new, inside(path, "[]"));
@@ -276,6 +282,16 @@ fn inside(path: &str, step: &str) -> String {
     path[start..].to_owned()
 }
 
+impl fmt::Display for Encoding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Postcard => "postcard",
+            Self::Json => "JSON",
+            Self::Protobuf => "protobuf",
+        })
+    }
+}
+
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -284,7 +300,9 @@ impl fmt::Display for Node {
             Self::Scalar(Scalar::String) => f.write_str("a string"),
             Self::Scalar(scalar) => write!(f, "`{}`", format!("{scalar:?}").to_lowercase()),
             Self::Option(_) => f.write_str("an option"),
-            Self::Sequence(_) => f.write_str("a collection"),
+            Self::Sequence(_) => f.write_str("a list"),
+            Self::Set(_) => f.write_str("a set"),
+            Self::Inspected => f.write_str("a type with `tag` or `untagged`"),
             Self::Map(..) => f.write_str("a map"),
             Self::Tuple(fields) => write!(f, "a tuple of {} fields", fields.len()),
             Self::Struct(fields) => write!(f, "a struct of {} fields", fields.len()),

@@ -93,7 +93,7 @@ impl<'de> Visitor<'de> for Position<'_> {
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<(), A::Error> {
         for position in 0.. {
             let node = match self.node {
-                Node::Sequence(element) => Some(*element),
+                Node::Sequence(element) | Node::Set(element) => Some(*element),
                 Node::Tuple(fields) => fields.get(position).map(|field| field.node),
                 _ => None,
             };

@@ -25,10 +25,17 @@ pub struct TypeSchema {
     /// Only for messages. It is not encoded, because a type may be renamed or moved.
     #[serde(skip)]
     name: &'static str,
-    /// The format and the node of the whole value. `None` for the unknown schema.
-    root: Option<(Format, NodeIndex)>,
+    /// The encoding and the node of the whole value. `None` for the unknown schema.
+    root: Option<(Encoding, NodeIndex)>,
     /// The nodes form a graph, because a type may contain itself.
     nodes: Vec<Node>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+enum Encoding {
+    Postcard,
+    Json,
+    Protobuf,
 }
 
 /// The kind of value at one position of a type.
@@ -43,6 +50,16 @@ enum Node {
     Tuple(Vec<Part>),
     Struct(Vec<Part>),
     Enum(Vec<Part>),
+    /// A sequence without duplicates.
+    Set(NodeIndex),
+    /// A type that inspects its JSON, such as an enum with `tag` or `untagged`.
+    Inspected,
+}
+
+impl Node {
+    const fn is_known(&self) -> bool {
+        !matches!(self, Self::Unknown | Self::Inspected)
+    }
 }
 
 /// A field or a variant.
@@ -91,18 +108,23 @@ impl TypeSchema {
         Self::convert(type_name::<T>(), Schema::of::<T>(format), format)
     }
 
+    /// Returns the schema of the protobuf message `T`, of which only the encoding is known.
+    pub fn of_protobuf<T>() -> Self {
+        Self {
+            name: type_name::<T>(),
+            root: Some((Encoding::Protobuf, 0)),
+            nodes: Vec::new(),
+        }
+    }
+
     fn convert(name: &'static str, source: &Schema, format: Format) -> Self {
         let mut nodes = vec![Node::Unknown; source.nodes.len()];
         for (index, node) in source.nodes.iter().enumerate() {
             let next = nodes.len();
             nodes[index] = match node {
-                // Types with the same encoding get the same nodes.
+                // Bytes have the encoding of a `Vec<u8>`.
                 schema::Node::Scalar(Scalar::Bytes) => {
                     nodes.push(Node::Scalar(Scalar::U8));
-                    Node::Sequence(next)
-                }
-                schema::Node::Map(key, value) if format == Format::Postcard => {
-                    nodes.push(Node::Tuple([*key, *value].map(Part::unnamed).into()));
                     Node::Sequence(next)
                 }
                 // A struct with a flattened field asks for a map with keys of any type.
@@ -111,6 +133,10 @@ impl TypeSchema {
                 }
                 schema::Node::Scalar(scalar) => Node::Scalar(*scalar),
                 schema::Node::Option(content) => Node::Option(*content),
+                schema::Node::Sequence(element) if source.sets.contains(&index) => {
+                    Node::Set(*element)
+                }
+                schema::Node::Any(_) if format == Format::Json => Node::Inspected,
                 schema::Node::Sequence(element) => Node::Sequence(*element),
                 schema::Node::Map(key, value) => Node::Map(*key, *value),
                 schema::Node::Tuple(elements) => {
@@ -128,9 +154,13 @@ impl TypeSchema {
                 | schema::Node::Any(_) => Node::Unknown,
             };
         }
+        let encoding = match format {
+            Format::Postcard => Encoding::Postcard,
+            Format::Json => Encoding::Json,
+        };
         let schema = Self {
             name,
-            root: Some((format, source.root)),
+            root: Some((encoding, source.root)),
             nodes,
         };
         if schema.encode().len() > ENCODED_BYTES_MAX {
@@ -144,9 +174,25 @@ impl TypeSchema {
         self.name
     }
 
-    /// Returns whether at least the format is known.
+    /// Returns whether at least the encoding is known.
     pub const fn is_known(&self) -> bool {
         self.root.is_some()
+    }
+
+    /// Returns whether this schema alone tells which values decode. In JSON, that also depends on
+    /// attributes such as `default`.
+    pub fn is_complete(&self) -> bool {
+        let is_known = |index: &NodeIndex| self.node(*index).is_known();
+        let has_known_children = |node: &Node| match node {
+            Node::Unknown | Node::Inspected | Node::Scalar(_) => true,
+            Node::Option(child) | Node::Sequence(child) | Node::Set(child) => is_known(child),
+            Node::Map(key, value) => is_known(key) && is_known(value),
+            Node::Tuple(parts) | Node::Struct(parts) | Node::Enum(parts) => {
+                parts.iter().all(|part| is_known(&part.node))
+            }
+        };
+        matches!(self.root, Some((Encoding::Postcard, root)) if is_known(&root))
+            && self.nodes.iter().all(has_known_children)
     }
 
     /// Encodes the schema.
@@ -156,7 +202,8 @@ impl TypeSchema {
 
     /// Decodes a schema. Returns the unknown schema if only a later version can decode the bytes.
     pub fn decode(bytes: &[u8]) -> Self {
-        postcard::from_bytes(bytes).unwrap_or_default()
+        let limited = &bytes[..bytes.len().min(ENCODED_BYTES_MAX)];
+        postcard::from_bytes(limited).unwrap_or_default()
     }
 
     /// Returns a checksum that is equal for equal schemas, and 0 for the unknown schema.

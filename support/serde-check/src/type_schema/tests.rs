@@ -2,7 +2,7 @@
 
 mod random_edits;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
 use super::EditKind::{AddedField, AddedVariant, Breaking, RemovedField, RemovedVariant};
@@ -30,6 +30,7 @@ types! {
     enum Order { Pay(Transfer), Cancel }
     enum Appended { Pay(Transfer), Cancel, Close }
     enum Prepended { Close, Pay(Transfer), Cancel }
+    #[serde(tag = "op")] enum Tagged { Pay(Transfer), Cancel }
     enum Nested { Pay(Swapped), Cancel }
     struct Tree<T> { value: T, children: Vec<Tree<T>> }
 }
@@ -61,7 +62,9 @@ fn postcard_permits_only_edits_that_keep_positions() {
         Transfer => Marked;
         Transfer => Wrapped;
         Wrapped => Transfer;
-        HashMap<String, u8> => Vec<(String, u8)>;
+        BTreeSet<u8> => BTreeSet<(u8,)>;
+        Vec<(u8, u8)> => BTreeMap<u8, u8>: Breaking "it was a list, and is now a map";
+        Vec<Vec<u8>> => Vec<BTreeSet<u8>>: Breaking "`[]` was a list, and is now a set";
         Tree<u8> => Tree<u8>;
         Order => Appended: AddedVariant "`Close` is new";
         Appended => Order: RemovedVariant "`Close` is missing";
@@ -81,14 +84,30 @@ fn json_permits_only_edits_that_keep_names() {
     assert_edits! { Json:
         Transfer => Swapped;
         Transfer => Flattened;
-        HashMap<String, u8> => BTreeMap<String, u8>;
         Order => Prepended: AddedVariant "`Close` is new";
+        Order => Tagged: Breaking "it was an enum, and is now a type with `tag` or `untagged`";
         Transfer => Longer: AddedField "`fee` is new";
         Longer => Transfer: RemovedField "`fee` is missing";
         Transfer => Renamed: Breaking "`payer` has replaced `from`";
         Transfer => Aliased: Breaking "`from|payer` was named `from`";
         Transfer => (u64, u64): Breaking "it was a struct of 2 fields, and is now a tuple of 2 fields";
     }
+}
+
+#[test]
+fn only_known_type_in_postcard_is_complete() {
+    assert!(TypeSchema::of::<(Order, Tree<u8>)>(Postcard).is_complete());
+    assert!(!TypeSchema::of::<(Order, Tree<Flattened>)>(Postcard).is_complete());
+    assert!(!TypeSchema::of::<Order>(Json).is_complete());
+    assert!(!TypeSchema::default().is_complete());
+}
+
+#[test]
+fn other_encoding_is_breaking() {
+    let old = TypeSchema::of::<Order>(Postcard);
+    let edit = TypeSchema::of_protobuf::<Order>().breaking_edit_since(&old);
+    let expected = "it was encoded as postcard, and is now encoded as protobuf";
+    assert_eq!(edit.unwrap().to_string(), expected);
 }
 
 #[test]

@@ -2,7 +2,9 @@
 //! members run a program with that schema.
 //!
 //! A new cluster stores the schema in its first agreement. Any other cluster repeats its agreed
-//! version with the schema: after an upgrade, and after a rename or an appended variant.
+//! version with the schema: after an upgrade, and after a rename or an appended variant. A follower
+//! waits for its leader to do so, and proposes only if it alone lacks the schema. That happens after
+//! a snapshot of release 0.1.3.
 
 use std::sync::Arc;
 
@@ -50,12 +52,13 @@ impl Versions {
     ) -> bool {
         let own = self.schemas.own();
         let has_own_schema = |member| match self.reports.get(&member) {
-            Some(VersionReport::Runs(version, _)) => version.service == own.digest,
+            Some(VersionReport::Runs(version, _)) => {
+                version.program.is_some_and(|it| it.service == own.digest)
+            }
             _ => member == cx.identity.node,
         };
         self.schema_proposal.is_some()
             && agreed.covers(self.own)
-            && is_proposer(members, cx)
             && own.service.len() <= cx.config.command_bytes_max
             && members.members().all(has_own_schema)
     }
@@ -78,6 +81,9 @@ impl Versions {
         let is_ready = if raised.is_some() {
             self.is_cluster_new
         } else {
+            if proposal.awaited.is_none() && !is_proposer(members, cx) {
+                proposal.retry_at = cx.now + cx.config.request_timeout;
+            }
             let last = cx.engine_status.last;
             applied >= last.min(*proposal.awaited.get_or_insert(last))
         };

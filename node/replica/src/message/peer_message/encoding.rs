@@ -55,6 +55,8 @@ wire!(enum PeerMessage<M: Message> {
     26 => ProbeAck { 0: id },
     27 => Impaired { 0: impairment },
     28 => InTransit { 0: index },
+    29 => DecodeQuery { 0: id },
+    30 => DecodeAnswer { 0: id },
 } put(out) {
     Self::Read { incarnation, id, lease } => {
         incarnation.put(out);

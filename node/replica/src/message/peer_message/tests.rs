@@ -108,10 +108,28 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         .chain(member_messages)
         .chain(to_reserved_stores)
         .chain(large_frame_messages())
+        .chain(decode_messages())
         .chain(impairment_messages())
         .chain(placement_messages())
         .chain(placement_reasons())
         .collect()
+}
+
+fn decode_messages() -> [(PeerMessage<TestMessage>, &'static str); 2] {
+    let id = ProbeId {
+        incarnation: Incarnation(8),
+        number: 3,
+    };
+    [
+        (
+            PeerMessage::DecodeQuery(id),
+            "1d 0800000000000000 0300000000000000",
+        ),
+        (
+            PeerMessage::DecodeAnswer(id),
+            "1e 0800000000000000 0300000000000000",
+        ),
+    ]
 }
 
 fn large_frame_messages() -> [(PeerMessage<TestMessage>, &'static str); 5] {

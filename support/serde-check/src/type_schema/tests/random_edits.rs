@@ -93,7 +93,7 @@ impl Type {
 
     fn schema(&self) -> TypeSchema {
         let mut schema = TypeSchema::default();
-        schema.root = Some((Postcard, self.add_to(&mut schema.nodes)));
+        schema.root = Some((Encoding::Postcard, self.add_to(&mut schema.nodes)));
         schema
     }
 
