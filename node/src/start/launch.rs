@@ -21,7 +21,7 @@ use crate::host::group_setup::GroupSetup;
 use crate::start::assembly::Parts;
 use crate::start::builder::random_u64;
 use crate::start::damaged_snapshot::DamagedSnapshot;
-use crate::start::initial_state::{RecoveredApplier, recover_applier, save_initial_state};
+use crate::start::initial_state::{recover_applier, save_initial_state};
 use crate::start::reconcile::Reconciliation;
 use crate::start::schema::{check_logged_schema, program_schema};
 use crate::start_checks::check_members;
@@ -139,11 +139,7 @@ pub(super) fn launch<E: Engine>(
     let continued = ClusterContinuation::in_log(&recovered.outline);
     let fallback = FallbackRuntime::at_start(&runtime);
     let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;
-    let RecoveredApplier {
-        mut applier,
-        snapshot,
-        snapshot_bytes,
-    } = match &damaged {
+    let state = match &damaged {
         Some(damaged) => damaged.open_applier(machine, first_members)?,
         None => recover_applier(
             (machine, &service),
@@ -154,14 +150,11 @@ pub(super) fn launch<E: Engine>(
             &fallback,
         )?,
     };
+    let mut applier = state.applier;
+    let snapshot = state.snapshot;
     let schema = program_schema(&service, &applier, group_setup.as_ref());
-    check_logged_schema(
-        &schema,
-        &mut applier,
-        &recovered.outline,
-        &storage.reader(),
-        node,
-    )?;
+    let reader = storage.reader();
+    check_logged_schema(&schema, &mut applier, &recovered.outline, &reader, node)?;
     applier.compare_every(config.compare_every_entries);
     if applier.persisted_index().is_some() {
         // After a crash, a state that persists itself must not be ahead of the log.
@@ -183,7 +176,7 @@ pub(super) fn launch<E: Engine>(
     replica.set_schema(schema, &applier);
     reconciliation.run(&mut replica, &applier)?;
     replica.continue_lineage(group_setup.as_ref().and_then(|setup| setup.lineage));
-    replica.set_snapshot_bytes(snapshot_bytes);
+    replica.set_snapshot_bytes(state.snapshot_bytes);
     replica.start_restored_log(clock.wall());
     // A restored node that lists peers must ask them before it bootstraps alone.
     replica.connections_changed(clock.now(), &transport.peers());

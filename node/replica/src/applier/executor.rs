@@ -203,5 +203,9 @@ fn execute<T: Target>(
 fn decode_command<C: Payload>(command: Bytes) -> Result<C, Failure> {
     let problem =
         "its bytes are no command of this state machine, so another version of it wrote them";
-    C::decode(command).map_err(|error| Failure(format!("{problem} ({error})")))
+    C::decode(command).map_err(|error| {
+        Failure(format!(
+            "{problem} ({error}), so start that version, or undo the change of the command type"
+        ))
+    })
 }

@@ -22,6 +22,8 @@ pub(super) struct SchemaProposal {
     /// The last index of the log when the proposal became due. The entries up to it may hold a
     /// schema, or commands that this program cannot read, so they are applied first.
     awaited: Option<Index>,
+    /// The time at which the proposal became due.
+    due_since: Time,
     /// The earliest time of the next attempt.
     retry_at: Time,
 }
@@ -37,6 +39,7 @@ impl Versions {
     pub(crate) fn agree_on_schema(&mut self, agreed: &Bytes) {
         let proposal = SchemaProposal {
             awaited: None,
+            due_since: Time::ZERO,
             retry_at: Time::ZERO,
         };
         let is_ahead = self.schemas.own().is_ahead_of(agreed);
@@ -81,18 +84,23 @@ impl Versions {
         let is_ready = if raised.is_some() {
             self.is_cluster_new
         } else {
-            if proposal.awaited.is_none() && !is_proposer(members, cx) {
-                proposal.retry_at = cx.now + cx.config.request_timeout;
+            if proposal.awaited.is_none() {
+                proposal.due_since = cx.now;
             }
             let last = cx.engine_status.last;
             applied >= last.min(*proposal.awaited.get_or_insert(last))
         };
-        let proposes = is_ready && proposal.retry_at <= cx.now;
+        let mut propose_at = proposal.retry_at;
+        if !is_proposer(members, cx) {
+            propose_at = propose_at.max(proposal.due_since + cx.config.request_timeout);
+        }
+        let proposes = is_ready && propose_at <= cx.now;
         if proposes {
             proposal.retry_at = cx.now + cx.config.request_timeout;
+            propose_at = proposal.retry_at;
         }
-        if proposal.retry_at > cx.now {
-            self.deadline = self.deadline.min(proposal.retry_at);
+        if propose_at > cx.now {
+            self.deadline = self.deadline.min(propose_at);
         }
         proposes.then(|| self.schemas.own().service.clone())
     }

@@ -72,10 +72,7 @@ impl Digests {
 #[derive(Default, Debug)]
 struct PeerSchema {
     digests: Digests,
-    /// Whether `digests` match this node's digests.
-    is_equal: bool,
-    /// Whether the member runs another version of the state machine.
-    has_other_version: bool,
+    relation: Relation,
     /// The member's schema if it differs, and how much of this node's commands it can decode.
     /// `None` until the full schema arrives.
     other: Option<(PayloadSchema, Reads)>,
@@ -83,6 +80,17 @@ struct PeerSchema {
     is_schema_newer: bool,
     /// Whether the member is unreachable. It may restart with another program.
     is_unreachable: bool,
+}
+
+/// How a member's program relates to this node's program.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+enum Relation {
+    /// The digests match.
+    Equal,
+    /// The digests differ, although the version of the state machine is the same.
+    #[default]
+    SameVersion,
+    OtherVersion,
 }
 
 /// The decision about this node's commands.
@@ -109,7 +117,7 @@ impl PeerSchema {
         let has_other_fields = edits
             .iter()
             .any(|edit| matches!(edit.kind, EditKind::AddedField | EditKind::RemovedField));
-        let reads = if has_other_fields && !self.has_other_version {
+        let reads = if has_other_fields && self.relation != Relation::OtherVersion {
             Reads::Nothing
         } else {
             schema.reads(own)
@@ -119,7 +127,7 @@ impl PeerSchema {
 
     /// Returns how much of this node's commands the member can decode, if that is known.
     fn reads(&self) -> Option<Reads> {
-        if self.is_equal {
+        if self.relation == Relation::Equal {
             return Some(Reads::All);
         }
         self.differing().map(|(_, reads)| *reads)
@@ -161,8 +169,11 @@ impl CommandSchemas {
             let is_new = peer.digests != digests;
             let is_outdated = is_equal || (is_new && !peer.is_schema_newer);
             peer.digests = digests;
-            peer.is_equal = is_equal;
-            peer.has_other_version = !is_same_version;
+            peer.relation = match (is_equal, is_same_version) {
+                (true, _) => Relation::Equal,
+                (false, true) => Relation::SameVersion,
+                (false, false) => Relation::OtherVersion,
+            };
             peer.is_schema_newer = false;
             peer.is_unreachable = false;
             if is_outdated {
@@ -180,7 +191,9 @@ impl CommandSchemas {
     /// Records the full schema of a member.
     pub(crate) fn record_schema(&mut self, now: Time, from: NodeId, schema: PayloadSchema) {
         let peer = self.peers.entry(from).or_default();
-        peer.is_equal = false;
+        if peer.relation == Relation::Equal {
+            peer.relation = Relation::SameVersion;
+        }
         peer.is_schema_newer = true;
         peer.is_unreachable = false;
         peer.set_schema(schema, &self.own.commands);
@@ -347,7 +360,7 @@ impl CommandSchemas {
         };
         let mut commands = client_commands(entry.kind, entry.commands());
         match peer.reads() {
-            Some(Reads::All) if peer.is_equal => false,
+            Some(Reads::All) if peer.relation == Relation::Equal => false,
             Some(Reads::All | Reads::KnownVariants) => {
                 commands.any(|command| !self.is_known_to(&self.own.commands, &command))
             }

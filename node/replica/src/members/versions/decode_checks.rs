@@ -24,6 +24,9 @@ use crate::service_schema::ProgramSchema;
 /// if the member cannot decode it. An answer omits the commands whose encoding stays the same.
 type Difference = (u32, Option<Bytes>);
 
+/// Size of an encoded [`Difference`] without its command.
+const DIFFERENCE_BYTES: usize = 9;
+
 /// The members with another executable, and the query in flight.
 #[derive(Default, Debug)]
 pub(crate) struct DecodeChecks {
@@ -205,17 +208,19 @@ impl ProgramSchema {
         let Ok(commands) = Vec::<Bytes>::take(&mut query.into_bytes()) else {
             return;
         };
-        // The answer must fit into a frame, as the commands did.
-        let mut room: usize = commands.iter().map(Bytes::len).sum();
         let mut differences = Vec::<Difference>::new();
+        // The answer must fit into a frame, as the commands did.
+        let mut room = cx.config.command_bytes_max;
         for (at, command) in (0..).zip(commands) {
             match self.reencoded(command.clone()) {
-                None => differences.push((at, None)),
-                Some(other) if other.len() < room && !is_equivalent(&other, &command) => {
-                    room = room.saturating_sub(other.len() + size_of::<u64>());
+                Some(other) if is_equivalent(&other, &command) => {}
+                Some(other) if other.len() + DIFFERENCE_BYTES <= room => {
+                    room -= other.len() + DIFFERENCE_BYTES;
                     differences.push((at, Some(other)));
                 }
-                Some(_) => {}
+                // Without room, only the length tells whether a part of the command was ignored.
+                Some(other) if other.len() > command.len() => {}
+                _ => differences.push((at, None)),
             }
         }
         let answer = encode(&differences);
