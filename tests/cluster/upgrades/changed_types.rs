@@ -429,3 +429,43 @@ async fn client_may_differ_only_by_additions<E: Engine>() {
     assert_eq!(older.query(&()).await, Ok(300));
     node.shutdown().await;
 }
+
+/// `data/<commit>` has the logs that this commit wrote, and every later version must read their
+/// schemas. To write the data of a new format, run this test with `QUORATE_WRITE_DATA=<directory>`.
+#[cfg(feature = "raft")]
+#[tokio::test]
+async fn stored_schemas_of_every_format_are_checked() {
+    use quorate::Raft;
+    use quorate::config::{FileLogConfig, RecoveryMode};
+    use quorate_tests::copy_directory;
+
+    let small = || {
+        alone::<Raft>().logs(|path| {
+            let config = FileLogConfig::default().segment_bytes(8 << 10);
+            FileLog::open_with_config(path, config.confirmed(RecoveryMode::AcceptMoved)).unwrap()
+        })
+    };
+    let written = small();
+    let current =
+        std::env::var_os("QUORATE_WRITE_DATA").map_or(written.directory("data"), Into::into);
+    let stored = quorate_tests::root().join("tests/cluster/upgrades/data/a7bc6483");
+    for (place, expected) in [("entry", 300), ("snapshot", 600)] {
+        let node = start::<Bank<Original>, _>(&written, 1);
+        node.propose(DEPOSIT).await.unwrap();
+        wait_for_agreed_version([&node]).await;
+        if place == "snapshot" {
+            node.take_snapshot().await.unwrap();
+        }
+        node.shutdown().await;
+        copy_directory(&written.directory(1), &current.join(place));
+        for data in [&current, &stored] {
+            let setup = small();
+            copy_directory(&data.join(place), &setup.directory(1));
+            assert_refused::<Bank<Swapped>, _>(&setup, 1, MOVED);
+            assert_refused::<Bank<Original, u64>, _>(&setup, 1, place);
+            let node = start::<Bank<Original>, _>(&setup, 1);
+            assert_eq!(balance(&node).await, expected);
+            node.shutdown().await;
+        }
+    }
+}
