@@ -1,5 +1,21 @@
 //! The memory limit of this process, and its usage. Both come from Linux's `/proc`, and are absent
 //! on other systems.
+//!
+//! A process in a container sees the memory of the whole machine, and is killed at the limit of its
+//! control group. So budgets and caches must follow that limit.
+//!
+//! | item | purpose |
+//! |---|---|
+//! | [`memory_limit_bytes`] | sizes budgets at the start of a program |
+//! | [`MemoryUsage`] | tells whether a large allocation fits now |
+//!
+//! ```
+//! use quorate_memory::{MemoryUsage, memory_limit_bytes};
+//!
+//! if let (Some(limit), Some(usage)) = (memory_limit_bytes(), MemoryUsage::now()) {
+//!     assert!(usage.free_bytes <= limit);
+//! }
+//! ```
 
 use std::fs;
 use std::path::{Path, PathBuf};

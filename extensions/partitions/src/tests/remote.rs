@@ -675,8 +675,8 @@ async fn partition_stores_schema_of_its_state_machine() {
         .start()
         .unwrap();
     partitions.ready().await.unwrap();
-    assert_eq!(partitions.propose(Append(vec!["a".into()], 2)).await, Ok(1));
-    let replica = partitions.context().replica(GroupId(1)).unwrap();
+    assert_eq!(partitions.propose(Append(vec!["a".into()], 2)).await, Ok(0));
+    let replica = partitions.context().replica(Map::FIRST_GROUP).unwrap();
     WAIT.until("an agreement", async || {
         replica.upgrade().agreed == replica.upgrade().own
     })
@@ -687,7 +687,9 @@ async fn partition_stores_schema_of_its_state_machine() {
 
     let host = setup.start_host(1);
     assert_refused(
-        host.group(1, [1], Signed::default()).start().map(drop),
+        host.group(Map::FIRST_GROUP, [1], Signed::default())
+            .start()
+            .map(drop),
         RETYPED,
     );
     host.shutdown().await;

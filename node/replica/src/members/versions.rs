@@ -299,6 +299,7 @@ impl Versions {
         let agreed = self.agreed.highest(version);
         if agreed != self.agreed {
             self.agreed = agreed;
+            self.forget_outdated_programs();
             self.agreeing_until = Time::ZERO;
             if agreed.machine >= self.own.machine {
                 self.withdraw_at = Time::MAX;
@@ -306,6 +307,22 @@ impl Versions {
             self.ahead_since = None;
             self.waited = None;
             self.changes += 1;
+        }
+    }
+
+    /// Stops comparing programs with the members below the agreed version. They may have reported
+    /// before this node knew of the agreement.
+    fn forget_outdated_programs(&mut self) {
+        for (node, report) in &self.reports {
+            if let VersionReport::Runs(version, at) = report
+                && version.runs.machine < self.agreed.machine
+            {
+                self.schemas
+                    .record_digests(*at, *node, Digests::default(), false);
+                if let Some(checks) = &mut self.decode_checks {
+                    checks.record_executable(*node, false);
+                }
+            }
         }
     }
 
@@ -546,6 +563,7 @@ mod tests {
     use super::*;
     use crate::context::tests::context;
     use crate::fixtures::voters;
+    use crate::service_schema::ProgramSchema;
 
     const fn version(core: u32, machine: u32) -> ClusterVersion {
         ClusterVersion { core, machine }
@@ -582,6 +600,29 @@ mod tests {
         assert_eq!(proposal(1, false, version(1, 1)), Some(version(2, 1)));
         assert_eq!(proposal(2, false, version(1, 1)), Some(version(2, 0)));
         assert_eq!(proposal(2, false, version(2, 1)), None);
+    }
+
+    #[test]
+    fn member_that_reported_before_agreement_holds_back_no_command() {
+        let mut cx = context(2);
+        let mut versions = Versions::new(false);
+        versions.own = ClusterVersion::with_machine(1);
+        let mut own = ProgramSchema::of_commands::<u64>();
+        own.digest = 1;
+        versions.schemas.set_own(own.into());
+        let running = RunningVersion {
+            version: version(2, 0),
+            schema: 0,
+            core_max: 2,
+            program: Some(ProgramDigests {
+                service: 2,
+                executable: 0,
+            }),
+        };
+        versions.record_report(NodeId(3), version(2, 0), running, false, &mut cx);
+        assert!(versions.schemas.are_mixed());
+        versions.agree(version(2, 1));
+        assert!(!versions.schemas.are_mixed());
     }
 
     #[test]
