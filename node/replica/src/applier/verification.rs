@@ -24,7 +24,7 @@ pub(crate) const VERIFY_BYTES_MAX: usize = 8 << 20;
 /// that a snapshot in the format of the given version can be restored.
 pub(crate) type Proofread = fn(u32, &mut dyn Read) -> Result<(), Failure>;
 
-/// Decides whether a snapshot above [`VERIFY_BYTES_MAX`] is verified. If so, it returns the function
+/// Decides whether a snapshot above `VERIFY_BYTES_MAX` is verified. If so, it returns the function
 /// to call once the snapshot has passed. It may block.
 pub type Admission = Box<dyn FnOnce() -> Option<Box<dyn FnOnce()>> + Send>;
 
