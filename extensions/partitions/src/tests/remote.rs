@@ -629,6 +629,10 @@ impl quorate::StateMachine for Signed {
         self.0.apply(at, append).cast_signed()
     }
 
+    fn machine_version(&self) -> u32 {
+        self.0.machine_version()
+    }
+
     quorate::snapshot_with_serde!();
 }
 
@@ -686,11 +690,8 @@ async fn partition_stores_schema_of_its_state_machine() {
     host.shutdown().await;
 
     let host = setup.start_host(1);
-    assert_refused(
-        host.group(Map::FIRST_GROUP, [1], Signed::default())
-            .start()
-            .map(drop),
-        RETYPED,
-    );
+    let started = host.group(Map::FIRST_GROUP, [1], Signed::default()).start();
+    let error = started.map(drop).unwrap_err().to_string();
+    assert!(error.contains(RETYPED), "{error}");
     host.shutdown().await;
 }
