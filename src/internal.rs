@@ -2,9 +2,10 @@
 
 #[cfg(feature = "client")]
 pub use quorate_client::internal::*;
+pub use quorate_consensus_api::internal::Canonical;
 pub use quorate_node::internal::{
-    CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
-    RecoveryInternals, ServiceSignature, WallTimes, approximate, byte_size, caught,
+    CommandCheck, CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
+    RecoveryInternals, ServiceSignature, WallTimes, approximate, byte_size, caught, named_nodes,
 };
 pub use quorate_text::{program_name, set_program_name};
 

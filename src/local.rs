@@ -1,5 +1,9 @@
 //! A cluster in one process, with logs and a network in memory: for examples and tests.
 //!
+//! The nodes have [strict checks](NodeConfig#structfield.strict_checks). They all stop at the first
+//! command that gives them different responses or states, so a test finds a nondeterministic
+//! `apply`, and a snapshot that lacks a field.
+//!
 //! | need | function |
 //! |---|---|
 //! | start a cluster on an engine | [`cluster_on`] |
@@ -53,6 +57,8 @@ pub fn cluster_with_config<E: Engine, S: StateMachine, const N: usize>(
     new: impl Fn() -> S,
     config: &NodeConfig,
 ) -> Result<[Node<S>; N], StartError> {
+    let mut config = config.clone();
+    config.strict_checks.get_or_insert(true);
     let network = LocalNetwork::new();
     let members = || 1..=N as u64;
     let started: Result<Vec<_>, _> = members()

@@ -118,6 +118,10 @@ problem_kinds! {
     TlsOptional = "tls_optional",
     /// An archive has missed entries, so some states within its retention cannot be restored.
     ArchiveGap = "archive_gap",
+    /// The replicas have different states.
+    Diverged = "diverged",
+    /// A member cannot compute the digest of its state.
+    NotCompared = "not_compared",
 }
 
 impl ProblemKind {
@@ -135,6 +139,7 @@ impl ProblemKind {
                 | Self::ArchiveGap
                 | Self::OutboxStuck
                 | Self::TimerLoop
+                | Self::Diverged
         )
     }
 }

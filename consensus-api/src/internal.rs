@@ -11,5 +11,6 @@ pub use crate::explanation::{Explain, Explanation};
 pub use crate::health::DirectoryUsage;
 pub use crate::primitives::identity::Lineage;
 pub use crate::state_machine::cancellation::{Cancellation, Guarded};
+pub use crate::state_machine::canonical::{Canonical, digest_in_any_order};
 pub use crate::state_machine::database;
 pub use crate::state_machine::outbox::{OutboxOf, PendingEvents, WithoutOutbox};

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_consensus_api::{Failure, GroupId, Index, LogTime, StateMachine, StorageError};
 use quorate_node::internal::{
-    Archive, BackupHistory, History, HistoryError, RecoveryInternals, Replay, ReplayError,
-    ReplayStart, Until, WallTimes, wait_for_history,
+    Archive, BackupHistory, CommandCheck, History, HistoryError, RecoveryInternals, Replay,
+    ReplayError, ReplayStart, Until, WallTimes, wait_for_history,
 };
 use quorate_node::{DiskError, DiskStateMachine, OnDisk};
 
@@ -146,9 +146,16 @@ impl ReplayBuilder {
 
     /// Opens the entries of the source, and no state. The log of a member is read from its oldest
     /// entry, and an archive from the base at which a replay would begin.
-    pub(super) fn open_entries(&self) -> Result<StoredEntries, HistoryError> {
+    pub(super) fn open_entries(
+        &self,
+        check: &mut CommandCheck,
+    ) -> Result<StoredEntries, HistoryError> {
         if self.path.is_dir() && !Archive::exists(&self.path) {
             let mut survivor = wait_for_history(Survivor::open(&self.path)).map_err(unsuitable)?;
+            // The entries may be intact although the snapshot is damaged.
+            if let Ok(base) = survivor.base(Until::End) {
+                base.check_commands(check)?;
+            }
             let first = survivor.log().first();
             let mut wall_times = WallTimes::default();
             wall_times.read(&mut survivor, first);
@@ -160,11 +167,13 @@ impl ReplayBuilder {
             });
         }
         let (mut history, base) = self.find_start()?.into_parts();
+        let (first, time_before) = (base.index().next(), Some(base.time()));
+        base.check_commands(check)?;
         Ok(StoredEntries {
             wall_times: WallTimes::of(&mut *history),
             history,
-            first: base.index().next(),
-            time_before: Some(base.time()),
+            first,
+            time_before,
         })
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_consensus_api::StateMachine;
 use quorate_consensus_api::internal::Explanation;
-use quorate_node::internal::{HistoryError, Rehearsal, Replay, ReplayError, Until};
+use quorate_node::internal::{CommandCheck, HistoryError, Rehearsal, Replay, ReplayError, Until};
 
 use crate::offline::replay::{ReplayBuilder, StoredEntries, replay};
 
@@ -19,9 +19,13 @@ pub fn select_replay(path: &Path, from: Option<Until>, until: Option<Until>) -> 
     from.into_iter().fold(selected, ReplayBuilder::since)
 }
 
-/// Opens the entries of `selected`, for a list of commands that applies none of them. Blocks.
-pub fn open_entries(selected: &ReplayBuilder) -> Result<StoredEntries, HistoryError> {
-    selected.open_entries()
+/// Opens the entries of `selected`, for a list of commands that applies none of them. Passes the
+/// schema of the snapshot to `check`. Blocks.
+pub fn open_entries(
+    selected: &ReplayBuilder,
+    check: &mut CommandCheck,
+) -> Result<StoredEntries, HistoryError> {
+    selected.open_entries(check)
 }
 
 /// The reason why a list of commands has ended early.

@@ -2,6 +2,18 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
+/// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
+macro_rules! on_engine {
+    ($name:ident, $engine:ty, $($test:ident,)+) => {
+        mod $name {
+            $(#[test]
+            fn $test() {
+                quorate_tests::in_time(180, super::$test::<$engine>());
+            })+
+        }
+    };
+}
+
 #[cfg(feature = "client")]
 mod clients;
 mod failures;
@@ -211,7 +223,6 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         persistent_machine_after_restart_is_not_replayed,
         persistent_machine_ahead_of_log_fails_to_start,
         unreadable_snapshot_prevents_log_compaction,
-        diverged_replica_stops_and_names_entry,
     }
     disk {
         backlog_of_entries_shares_a_transaction,

@@ -14,6 +14,7 @@ macro_rules! with_leaders {
 }
 
 mod degraded;
+mod diverged;
 mod incarnations;
 #[cfg(any(feature = "raft", feature = "multi-paxos"))]
 mod incidents;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate::config::ApplyOn;
-use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::local::MemoryLog;
 use quorate::machine::Index;
 use quorate::storage::Identity;
@@ -366,6 +366,10 @@ impl DiskStateMachine for DiskSleeper {
 
     fn export(&self) -> Result<Export, DiskError> {
         Err("no export".into())
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        Ok(DigestView::new(|_| Ok(())))
     }
 }
 

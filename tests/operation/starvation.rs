@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, join, join_all, try_join_all};
+use futures::future::{BoxFuture, join, join_all};
 use quorate::runtime::EngineChoice;
 use quorate::{Node, NodeConfig, ReadLevel, StateMachine};
 use quorate_node::internal::NodeInternals;
@@ -96,16 +96,11 @@ async fn upgrade_and_labels_under_backlog_are_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn digests_under_backlog_are_proposed() {
-    // Only node 1 computes digests, so any entry between its commands is its digest.
-    let nodes = start::<_, Selected>(&Sum(0), |id, builder| {
-        builder.config(config().compare_every_entries(if id == 1 { 10 } else { 0 }))
-    });
-    let nodes = settled(nodes).await;
-    let writes: Vec<_> = (0..200).map(|_| nodes[0].propose_indexed(1)).collect();
-    let written = try_join_all(writes).await.unwrap();
-    let digests = written[100].0.since(written[0].0) - 100;
-    assert!(digests >= 5, "{digests} digests");
+async fn comparison_under_backlog_is_proposed() {
+    let nodes = sums().await;
+    let backlog = Backlog::on(&nodes[0], || 1);
+    nodes[0].begin_comparison().await.unwrap();
+    backlog.assert_remains();
 }
 
 #[tokio::test(start_paused = true)]

@@ -278,6 +278,11 @@ impl<const WANTS_MEMBERS: bool> DiskJobs<WANTS_MEMBERS> {
         )
     }
 
+    /// Flips a bit of the state outside of any transaction, as a faulty disk does.
+    pub fn damage(&self) {
+        self.content().0.history ^= 1;
+    }
+
     /// Returns a copy of the state.
     pub fn jobs(&self) -> Jobs<WANTS_MEMBERS> {
         self.content().0.clone()

@@ -11,6 +11,7 @@ use quorate_serde_check::round_trip::mismatch::refusal;
 use crate::encoding::payload::too_large;
 use crate::encoding::serde_snapshot::StateFormat;
 use crate::record::BODY_BYTES_MAX;
+use crate::state_machine::canonical::{Canonical, digest_in_any_order};
 use crate::{Failure, Payload, PayloadError, SerdeForm};
 
 /// A wrapper that encodes a `prost` message as a command, response or query:
@@ -69,7 +70,12 @@ impl<S: Send + 'static, T: From<S> + Into<S> + Message + Default> StateFormat<S>
     fn snapshot(state: S) -> SerdeForm<S> {
         let write_state = |state, out: &mut dyn Write| write(T::from(state), out);
         // The same bytes serve as the canonical encoding.
-        SerdeForm::new(state, write_state, write_state)
+        SerdeForm::new(state, write_state, write_state, |state, out| {
+            // By default, prost keeps a map in a `HashMap`, and encodes it in that order.
+            let digest = digest_in_any_order(&T::from(state).encode_to_vec());
+            out.write_all(&digest.to_le_bytes())?;
+            Ok(Canonical::Always)
+        })
     }
 
     fn read(from: &mut dyn Read) -> Result<S, Failure> {

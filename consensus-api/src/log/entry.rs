@@ -35,7 +35,8 @@ pub enum EntryKind {
     Membership = 3,
     /// Commands for the state machine, each prefixed with a [`SessionOp`](crate::SessionOp).
     Sessions = 4,
-    /// A digest of the proposing node's state, to compare replicas: u64 index, u64 digest.
+    /// A digest of the proposing node's state, which releases up to 0.1.3 have written. It has no
+    /// effect.
     Digest = 5,
 }
 

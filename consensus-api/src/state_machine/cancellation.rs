@@ -39,17 +39,18 @@ impl Cancellation {
 
     /// Runs `work` on a wrapper of `stream`, whose reads and writes fail after the cancellation.
     /// Fails after the cancellation even if `work` has ignored those errors.
-    pub fn guard<S, E: From<io::Error>>(
+    pub fn guard<S, T, E: From<io::Error>>(
         &self,
         stream: S,
-        work: impl FnOnce(&mut Guarded<'_, S>) -> Result<(), E>,
-    ) -> Result<(), E> {
+        work: impl FnOnce(&mut Guarded<'_, S>) -> Result<T, E>,
+    ) -> Result<T, E> {
         let mut guarded = Guarded {
             stream,
             cancellation: self,
         };
-        work(&mut guarded)?;
-        Ok(guarded.check()?)
+        let result = work(&mut guarded)?;
+        guarded.check()?;
+        Ok(result)
     }
 }
 

@@ -2,6 +2,7 @@
 //! [`Snapshot`].
 
 pub(crate) mod cancellation;
+pub(crate) mod canonical;
 pub mod database;
 pub(crate) mod member;
 pub(crate) mod outbox;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use self::canonical::Canonical;
 use self::database::Database;
 use self::outbox::PendingEvents;
 use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload, TypeSchema};
@@ -322,12 +324,13 @@ pub trait StateMachine: Send + 'static {
         TypeSchema::default()
     }
 
-    /// Returns a digest of the whole state, or `None` by default. The node can be configured to
-    /// compare the digests of replicas.
+    /// Returns a digest of the whole state, which the replicas compare. With the default, `None`,
+    /// they compare a digest of the [snapshot](Snapshot::write_canonical).
     ///
-    /// Equal states must give equal digests on every machine and in every version. This method runs
-    /// periodically on the apply path and should be cheap: update the digest with each command
-    /// instead of hashing the whole state.
+    /// Implement this method for a hand-written snapshot: a replica that differs then stops, while
+    /// different snapshots are only reported. Equal states must give equal digests on every machine
+    /// that runs the same [version](Self::machine_version). This method runs on the apply path and
+    /// should be cheap: update the digest with each command instead of hashing the whole state.
     fn digest(&self) -> Option<u64> {
         None
     }
@@ -419,8 +422,7 @@ pub trait Snapshot: Send + 'static {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()>;
 
     /// Writes a canonical encoding: bytes that are equal for equal states and differ for different
-    /// states. The initial members of a cluster compare a digest of these bytes, which are never
-    /// decoded.
+    /// states. The members of a cluster compare a digest of these bytes, which are never decoded.
     ///
     /// The default is [`write_to`](Self::write_to). Implement this method if equal states can have
     /// different snapshots, for example because a snapshot has hash order or a creation time.
@@ -434,5 +436,17 @@ pub trait Snapshot: Send + 'static {
         Self: Sized,
     {
         self.write_to(out)
+    }
+
+    /// Writes the bytes that replicas compare, and returns how far they are canonical. Only
+    /// quorate's own snapshots implement this method; keep the default.
+    ///
+    /// # Errors
+    /// Returns any error of `out`.
+    fn write_compared(self, out: &mut dyn Write) -> io::Result<Canonical>
+    where
+        Self: Sized,
+    {
+        self.write_canonical(out).map(|()| Canonical::Unknown)
     }
 }

@@ -84,7 +84,7 @@ pub(crate) enum Command {
     Change(Change),
     /// Compare the states of all replicas while the cluster serves, and exit with 3 if they differ.
     /// Without --group, compare every group
-    Compare,
+    Compare(crate::compare::Settings),
     /// Show the progress of an upgrade; with `finalize`, let the new version take effect. Without
     /// --group, address every group
     Upgrade(upgrade::Settings),

@@ -1,13 +1,14 @@
 //! The command `compare`: compares the replicas of each group at one log position, and names those
-//! that differ.
+//! that differ. With `--trust`, it ends a difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clap::Args;
 use quorate::NodeId;
 use quorate::admin::AdminClient;
 use quorate::client::ClientCredentials;
 use quorate::host::GroupId;
-use quorate::internal::program_name;
+use quorate::internal::{named_nodes as named, program_name};
 use quorate::machine::Index;
 #[cfg(feature = "standalone")]
 use quorate_partitions::internal::is_log_of_recovered_map;
@@ -15,18 +16,21 @@ use serde_json::{Value, json};
 
 use crate::cluster_state::{ClusterState, without_outcome};
 use crate::console::print;
-use crate::options::Options;
+use crate::options::{Options, node_id};
 use crate::text::{number, printable};
 
 /// The usual causes of a divergence.
 const CAUSES: &str = "Find the cause first: `apply` may depend on a clock, on randomness or on hash order, or a new program may \
                       have changed the effect of a command before its version was agreed.";
-/// The repair after a divergence.
-const REMEDY: &str =
-    "Then remove each member that is wrong, and add it again with empty directories.";
-/// The repair after a divergence in a cluster with partitions.
-const REMEDY_FOR_PARTITIONS: &str = "Then move the partition off each host that is wrong, with `quorate partitions move GROUP FROM TO`. \
-                                     Add a host first if all hosts have the partition.";
+
+/// The flags of `compare`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Settings {
+    /// After the replicas have diverged, declare the state of this node to be right. Each replica
+    /// with another state discards it, and copies the right state
+    #[arg(long, value_name = "ID", value_parser = node_id)]
+    trust: Option<NodeId>,
+}
 
 /// The result of comparing the replicas of a group.
 #[derive(Default)]
@@ -81,6 +85,11 @@ impl Comparison {
                     comparison.missing.insert(node, without_outcome(&error));
                 }
             }
+        }
+        if comparison.has_diverged() {
+            // A replica that is known to differ must not keep serving. Members of release 0.1.3
+            // refuse the request.
+            let _ = admin.begin_comparison().await;
         }
         Ok(comparison)
     }
@@ -171,6 +180,7 @@ impl Comparison {
 pub(crate) async fn run(
     endpoints: &[&str],
     credentials: &ClientCredentials,
+    settings: &Settings,
     options: &Options,
 ) -> Result<bool, String> {
     let cluster = ClusterState::collect(endpoints, options, credentials).await;
@@ -180,6 +190,10 @@ pub(crate) async fn run(
         listing_error,
     } = select_groups(&cluster, endpoints, credentials, options).await?;
     let names_groups = options.group.is_some() || groups.len() > 1;
+    if let Some(node) = settings.trust {
+        trust(node, &groups, connect, options.json).await?;
+        return listing_error.map_or(Ok(true), Err);
+    }
     let mut has_diverged = false;
     let mut is_complete = true;
     for (group, addresses) in groups {
@@ -205,12 +219,10 @@ pub(crate) async fn run(
         }
     }
     if has_diverged && !options.json {
-        let remedy = if cluster.is_partitioned == Some(true) {
-            REMEDY_FOR_PARTITIONS
-        } else {
-            REMEDY
-        };
-        print(&format!("{CAUSES} {remedy}\n"))?;
+        print(&format!(
+            "{CAUSES} Then decide which node is right, and run `{} compare --trust ID`.\n",
+            program_name()
+        ))?;
     }
     if has_diverged {
         return Ok(false);
@@ -222,6 +234,57 @@ pub(crate) async fn run(
         return Err(error);
     }
     Ok(true)
+}
+
+/// Declares the state of `node` to be right, in each of `groups` whose replicas are known to differ.
+async fn trust(
+    node: NodeId,
+    groups: &BTreeMap<GroupId, BTreeMap<NodeId, String>>,
+    connect: impl Fn(&[&str]) -> AdminClient,
+    is_json: bool,
+) -> Result<(), String> {
+    let mut errors = Vec::new();
+    let mut has_repaired = false;
+    for (group, addresses) in groups {
+        let Some(address) = addresses.get(&node) else {
+            continue;
+        };
+        let prefix = if groups.len() > 1 {
+            format!("Group {group}: ")
+        } else {
+            String::new()
+        };
+        match connect(&[address]).in_group(*group).trust_state().await {
+            Ok(false) => continue,
+            Ok(true) if is_json => {
+                let line = json!({ "group": group.0, "trusted": node.to_string() });
+                print(&format!("{line}\n"))?;
+            }
+            Ok(true) => print(&format!(
+                "{prefix}The replicas that differ from node {node} now copy its state. Start those that have stopped.\n"
+            ))?,
+            Err(error) => errors.push(format!("{prefix}{error}")),
+        }
+        has_repaired = true;
+    }
+    let program = program_name();
+    if !groups
+        .values()
+        .any(|addresses| addresses.contains_key(&node))
+    {
+        errors.push(format!(
+            "node {node} does not respond, or is not a member; see `{program} status`, or name it with --endpoint"
+        ));
+    } else if !has_repaired {
+        errors.push(format!(
+            "the cluster knows of no difference between its replicas, so nothing has changed; `{program} compare` looks for one"
+        ));
+    }
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(errors.join("\n"))
+    }
 }
 
 /// The groups that a command addresses.
@@ -292,16 +355,6 @@ async fn served_groups(
         groups,
         listing_error,
     }
-}
-
-/// Formats IDs as "node 1" or "nodes 1, 2".
-fn named(nodes: &[NodeId]) -> String {
-    let ids: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    format!(
-        "node{} {}",
-        if ids.len() == 1 { "" } else { "s" },
-        ids.join(", ")
-    )
 }
 
 #[cfg(test)]

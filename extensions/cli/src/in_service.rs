@@ -99,7 +99,7 @@ fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::E
         "wait" => Command::Wait(FromArgMatches::from_arg_matches(matches)?),
         "watch" => Command::Watch,
         "members" => Command::Members,
-        "compare" => Command::Compare,
+        "compare" => Command::Compare(FromArgMatches::from_arg_matches(matches)?),
         "upgrade" => Command::Upgrade(FromArgMatches::from_arg_matches(matches)?),
         "snapshot" => Command::Snapshot,
         "backup" => Command::Backup {

@@ -142,8 +142,8 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         Command::Bench(settings) => {
             crate::bench::run(&endpoints, client, settings, options).await?;
         }
-        Command::Compare => {
-            let are_equal = compare::run(&endpoints, &credentials, options).await?;
+        Command::Compare(settings) => {
+            let are_equal = compare::run(&endpoints, &credentials, settings, options).await?;
             return Ok(exit_code::of_check(are_equal));
         }
         Command::Upgrade(settings) => {

@@ -177,12 +177,16 @@ options! {
         keep_bytes_max: u64 = [1 GiB] in [0 ..],
         /// The node that sends snapshots while this node is the leader.
         snapshot_source: SnapshotSource = [SnapshotSource::Leader] in [any],
-        /// Number of entries between consistency checks, in which the replicas compare digests of
-        /// their states ([`StateMachine::digest`](quorate_consensus_api::StateMachine::digest)). A replica
-        /// that differs from a majority stops, and reports the entry. Zero disables the checks. Use
-        /// the same value on all nodes, because only digests at the same index are compared.
+        /// Minimum pause between two comparisons of the replicas, and the time from the first
+        /// command to the first comparison. The pause grows so that the comparisons take about 1 %
+        /// of a core, up to a day. Zero makes this node take no part in them.
         #[doc(alias("checksum", "consistency check"))]
-        compare_every_entries: u64 = [0] in [0 ..],
+        compare_interval_min: Duration = [20 s] in [0 ms ..= 1 days],
+        /// Whether the replicas compare their responses and states after each entry, and one of
+        /// them restores its snapshot now and then. All nodes stop at the first difference, so use
+        /// it for development only. If this is not set, only `quorate::local` and the command `dev`
+        /// are strict.
+        strict_checks: Option<bool> = [None] in [any],
         /// The labels of this member, such as a client address or a zone: at most 16, with 1 KiB of
         /// keys and values in total. The member records them in the log. See
         /// [`StateMachine::members_changed`](quorate_consensus_api::StateMachine::members_changed).

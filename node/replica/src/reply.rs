@@ -38,6 +38,11 @@ impl dyn AnyResponse {
             .expect("a response is taken once, with the type of its state machine")
     }
 
+    /// Returns the response, if it has the type `A` and has not been taken.
+    pub(crate) fn peek<A: 'static>(&self) -> Option<&A> {
+        (self as &dyn Any).downcast_ref().and_then(Option::as_ref)
+    }
+
     /// Takes the response, if it has the type `A`.
     #[inline]
     pub(crate) fn try_take<A: 'static>(&mut self) -> Option<A> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_consensus_api::health::Condition;
 use quorate_consensus_api::{Engine, Index, Membership, Role, Time};
 
-use crate::context::Context;
+use crate::context::{Context, Serving};
 use crate::control_entry::{Announcement, PendingTimer};
 use crate::health::timer::TimerWatch;
 use crate::log_time::LogClock;
@@ -218,7 +218,8 @@ impl Schedule {
     /// The leader proposes it. With a leaderless engine, each voter waits an election timeout
     /// longer than the voter before it, also for a timer that is already overdue when it appears.
     fn timer_at(&self, effective: &Membership, log_clock: &LogClock, cx: &Context) -> Time {
-        let Some(timer) = &self.timer else {
+        // The timer comes from the state, which may be wrong.
+        let Some(timer) = self.timer.as_ref().filter(|_| cx.serving == Serving::Yes) else {
             return Time::MAX;
         };
         let Some(position) = position_among_proposers(effective, cx) else {

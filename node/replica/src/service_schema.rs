@@ -53,6 +53,11 @@ impl ServiceSchema {
         ]
     }
 
+    /// Returns a checksum of the schema of the state.
+    pub(crate) fn state_digest(&self) -> u32 {
+        crc32c::crc32c(&self.state.encode())
+    }
+
     /// Encodes the version, and then each schema with its length.
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
@@ -109,6 +114,25 @@ impl ServiceSchema {
                 _ => remedy,
             },
         })
+    }
+
+    /// Checks that a program whose commands have the schema `own` reads the commands of this schema
+    /// as they were written, if it reads them at all.
+    pub(crate) fn check_commands(
+        &self,
+        own: &TypeSchema,
+        recorded_in: &str,
+    ) -> Result<(), Incompatibility> {
+        own.breaking_edit_since(&self.commands)
+            .map_or(Ok(()), |edit| {
+                Err(Incompatibility::ChangedType {
+                    role: "commands",
+                    type_name: own.name(),
+                    edit: edit.to_string().into(),
+                    recorded_in: recorded_in.into(),
+                    remedy: "use the program that wrote the data",
+                })
+            })
     }
 
     /// Returns each edit since `agreed`, with the position of its type in [`parts`](Self::parts).

@@ -108,18 +108,16 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     }
 
     /// Takes a consistent view of the database like [`export`](Self::export), and returns the
-    /// function that reads its rows. Implement this method so that `quorate compare` can compare
-    /// the replicas. Leave out the node's records, which differ between equal replicas.
+    /// function that reads its rows. The replicas compare the digests of these rows, and a replica
+    /// that differs from a majority stops.
+    ///
+    /// Leave out all that differs between equal replicas, such as the node's records and local
+    /// caches. Raise [`machine_version`](Self::machine_version) when you change the rows that this
+    /// method reads, because only programs of the same version are compared.
     ///
     /// # Errors
-    /// An error of the database. The comparison fails, and the node keeps running. The default
-    /// always fails.
-    fn digest_view(&self) -> Result<DigestView, DiskError> {
-        Err(
-            "the service's database cannot be compared; implement `DiskStateMachine::digest_view`"
-                .into(),
-        )
-    }
+    /// An error of the database. The node keeps running, and reports a health problem.
+    fn digest_view(&self) -> Result<DigestView, DiskError>;
 
     /// Returns the earliest timer of the state. See
     /// [`StateMachine::next_timer`](quorate_consensus_api::StateMachine::next_timer).

@@ -405,20 +405,29 @@ impl<E: Engine> Driver<E> {
     /// Passes the worker's feedback to the replica.
     fn take_feedback(&mut self, now: Time) {
         let mut has_taken_snapshot = false;
-        let mut has_timer_changed = false;
+        let mut may_have_conditions = false;
         for feedback in self.inputs.feedback.drain(..) {
             match feedback {
                 Feedback::Applied(index) => {
                     self.replica.applied(index);
                     self.stop_recorder.applied(index, &mut self.log);
                 }
-                Feedback::Digest(index, digest) => self.replica.report_digest(now, index, digest),
+                Feedback::Comparison(status) => {
+                    let wall = self.wall.at(now);
+                    self.replica.set_comparison_status(now, wall, *status);
+                    may_have_conditions = true;
+                }
+                Feedback::Digest(finished) => {
+                    self.replica.digest_finished(now, *finished);
+                    may_have_conditions = true;
+                }
+                Feedback::Outcomes(outcomes) => self.replica.outcomes_applied(outcomes),
                 Feedback::Version(version) => self.replica.version_agreed(version),
                 Feedback::Schema(schema) => self.replica.schema_agreed(&schema),
                 Feedback::LogTime(time) => self.replica.log_time_passes(now, time),
                 Feedback::Timer(timer) => {
                     self.replica.set_timer(timer.map(|timer| *timer));
-                    has_timer_changed = true;
+                    may_have_conditions = true;
                 }
                 Feedback::Statistics(statistics) => self.metrics.applied(statistics),
                 Feedback::Announcement(announcement) => self.replica.set_announcement(announcement),
@@ -440,7 +449,7 @@ impl<E: Engine> Driver<E> {
                 }
             }
         }
-        if has_timer_changed {
+        if may_have_conditions {
             self.share_conditions(now);
         }
         if has_taken_snapshot {

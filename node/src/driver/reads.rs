@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::{Engine, Failure, SnapshotStorage, Time};
+use quorate_consensus_api::{Engine, Error, Failure, SnapshotStorage, Time};
 use quorate_replica::internal::{AnyApplier, AnyDatabase, catch_panic};
 use tokio::sync::mpsc;
 
@@ -17,7 +17,7 @@ use crate::driver::Driver;
 use crate::driver::read_queue::Turn;
 use crate::handle::completion::BatchTimer;
 use crate::handle::request::Request;
-use crate::handle::ticket::ReadFn;
+use crate::handle::ticket::{ReadFn, ReadTicket};
 use crate::metrics::RequestKind;
 use crate::pool::Pool;
 
@@ -139,6 +139,9 @@ impl<E: Engine> Driver<E> {
     /// Takes the reads that do not need the worker out of the replica's outputs. The remaining
     /// reads keep their deadlines.
     pub(super) fn route_reads(&mut self) {
+        if let Some(refusal) = self.replica.refusal() {
+            self.refuse_reads(&refusal);
+        }
         let applied = self.replica.applied_index();
         let is_inline = self.worker.is_inline();
         let reads = &mut self.replica.direct_outputs().reads;
@@ -166,6 +169,23 @@ impl<E: Engine> Driver<E> {
                 }
                 _ => reads.push(ticket),
             }
+        }
+    }
+
+    /// Fails the reads that depend on the state. The node's own barriers still pass, so that an
+    /// operator can list and change the members.
+    #[cold]
+    fn refuse_reads(&mut self, refusal: &Error) {
+        let needs_state = |ticket: &mut ReadTicket| match ticket.read {
+            ReadFn::State(_) => true,
+            ReadFn::Barrier(_) => !ticket.is_internal(),
+            ReadFn::Applier(_) => false,
+        };
+        let out = self.replica.direct_outputs();
+        let mut timer = BatchTimer::new(&self.metrics.latencies, RequestKind::Read);
+        for ticket in out.reads.extract_if(.., needs_state) {
+            self.metrics.failed(refusal);
+            ticket.fail(refusal.clone(), timer.alone());
         }
     }
 }

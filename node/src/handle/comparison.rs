@@ -1,6 +1,6 @@
-//! The node's part in a comparison of replicas: the digest of its state at a marked log position.
+//! The methods of [`Node`] that compare replicas on request, and that end a difference.
 //!
-//! Every member digests its state after a no-op write that holds a random marker.
+//! For the operator's comparison, every member digests its state after a no-op write that holds a random marker.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::future::{Either, select};
 use quorate_consensus_api::{Error, Failure, Index, StateMachine};
 use quorate_lock::lock;
-use quorate_replica::internal::{InternalRequest, Marker, OnView};
+use quorate_replica::internal::{InternalRequest, Marker, OnView, Step};
 use tokio::sync::mpsc;
 
 use crate::handle::Node;
@@ -61,7 +61,7 @@ impl<S: StateMachine, D> Node<S, D> {
                 digest()
             });
             let digest = shared.unless_stopped(digest).await??;
-            Ok((index, digest.map_err(refused)?))
+            Ok((index, digest.map_err(refused)?.exact))
         })
     }
 
@@ -74,10 +74,50 @@ impl<S: StateMachine, D> Node<S, D> {
         if !self.expects_marker(&padding) {
             return self.propose_noop(padding).await;
         }
+        self.propose_own(InternalRequest::NoopWrite, padding).await
+    }
+
+    /// Begins a round of the continuous comparison at once, and returns without its result.
+    ///
+    /// # Errors
+    /// As [`propose`](Self::propose).
+    pub(crate) async fn begin_comparison(&self) -> Result<(), Error> {
+        self.propose_own(InternalRequest::Comparison, Step::BEGIN_NOW.payload())
+            .await
+    }
+
+    /// Declares this node's state to be right, after the replicas have been found to differ.
+    /// **Each replica with another state discards that state,** and copies the right state from a
+    /// peer. A cluster that has refused requests for lack of a majority serves again.
+    ///
+    /// Returns `false`, and changes nothing, if the cluster knows of no difference.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if this node differs from a majority. Also the errors of
+    /// [`propose`](Self::propose). A repetition is safe.
+    pub async fn trust_state(&self) -> Result<bool, Error> {
+        let members = self.members().await?;
+        let record = self.on_applier(|applier| applier.comparison_record().clone());
+        let record = record.await?;
+        let node = self.id();
+        if record.is_outvoted(node, &members) {
+            let reason = format!(
+                "the state of node {node} is not that of the majority; name a node of that majority"
+            );
+            return Err(Error::Refused { reason });
+        }
+        if record.has_difference() {
+            self.propose_own(InternalRequest::Comparison, Step::Trust.payload())
+                .await?;
+        }
+        Ok(record.has_difference())
+    }
+
+    async fn propose_own(&self, request: InternalRequest, payload: Bytes) -> Result<(), Error> {
         let (waiter, response) = SessionWaiter::new(drop);
         let command = InternalCommand {
-            op: Some(InternalRequest::NoopWrite.encode()),
-            command: padding,
+            op: Some(request.encode()),
+            command: payload,
             waiter: Waiter::Session(waiter),
         };
         self.submit_internal(command, response).await.map(drop)

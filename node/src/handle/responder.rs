@@ -59,6 +59,13 @@ impl Responder {
         }
     }
 
+    /// Drops the remaining tickets, so that their outcome is unknown.
+    #[cold]
+    pub(crate) fn abandon(&mut self) {
+        self.unfinished = None;
+        self.tickets = Tickets::new(0, Vec::new());
+    }
+
     /// Fails the tickets whose deadline has passed with an unknown outcome for `reason`, and
     /// returns the next deadline. The tickets are in the order of their deadlines.
     pub(crate) fn expire(&mut self, now: Time, reason: &'static str) -> Time {

@@ -302,6 +302,11 @@ impl ReadTicket {
         }
     }
 
+    /// Returns whether the read is quorate's own request.
+    pub(crate) const fn is_internal(&self) -> bool {
+        self.timeline.is_none()
+    }
+
     /// Records that the reads of `tickets` enter `stage`.
     pub(crate) fn enter(tickets: &mut [Self], stage: Stage, now: Time) {
         for timeline in tickets.iter_mut().flat_map(|ticket| &mut ticket.timeline) {

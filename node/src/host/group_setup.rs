@@ -8,7 +8,7 @@ use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::{ClusterName, GroupId, Membership};
 use quorate_lock::lock;
 use quorate_replica::NodeConfig;
-use quorate_replica::internal::ProgramSchema;
+use quorate_replica::internal::{ComparisonBudget, ProgramSchema};
 
 use crate::handle::shared::ServiceType;
 use crate::host::conditions::HostConditions;
@@ -24,6 +24,7 @@ pub(crate) struct GroupSetup {
     pub(crate) registration: GroupRegistration,
     pub(crate) interned: Arc<Interned>,
     pub(crate) slow_lines: Arc<SlowLineLimit>,
+    pub(crate) comparisons: Arc<ComparisonBudget>,
     pub(crate) conditions: Arc<HostConditions>,
     /// The seed of all randomness, in a simulation.
     pub(crate) simulation_seed: Option<u64>,

@@ -32,6 +32,7 @@ use quorate_consensus_api::{
 };
 use quorate_lock::lock;
 use quorate_replica::NodeConfig;
+use quorate_replica::internal::ComparisonBudget;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -74,6 +75,7 @@ pub(crate) struct HostInner {
     pub(crate) interned: Arc<Interned>,
     /// The rate limit that the groups share for their log lines about slow requests.
     pub(crate) slow_lines: Arc<SlowLineLimit>,
+    pub(crate) comparisons: Arc<ComparisonBudget>,
     pub(crate) conditions: Arc<HostConditions>,
     pub(crate) runtime: Handle,
     /// Closed once the host's task has ended, and the storage is closed.

@@ -4,8 +4,9 @@ mod methods;
 
 pub use quorate_replica::internal::{
     Activity, AdminRefusal, ArchiveProgress, ArchiveReport, ClockRecord, ClusterContinuation,
-    ClusterVersionInternals, HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED, UNIQUE_SESSION,
-    WritePipeline, approximate, byte_size, caught, outline_of_engine, sentence,
+    ClusterVersionInternals, CommandCheck, HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED,
+    UNIQUE_SESSION, WritePipeline, approximate, byte_size, caught, named_nodes, outline_of_engine,
+    sentence,
 };
 
 pub use self::methods::{

@@ -104,13 +104,19 @@ impl<E: Engine> Parts<E> {
             database_work: disk_reads.as_ref().map(|disk| disk.running()),
         };
         replica.log_time_passes(clock.now(), applier.log_time());
+        // A recovery reads a detached replica, whatever the comparisons have found.
+        if !group_transport.is_some_and(|transport| transport.is_detached) {
+            let hosted = group_setup.as_ref();
+            replica.enable_comparisons(hosted.map(|it| (it.group(), it.comparisons.clone())));
+        }
         let setup = WorkerSetup {
             applier,
             snapshots,
             runtime: runtime.clone(),
             placement,
             node: identity.node,
-            labels: config.labels.clone(),
+            store: identity.store,
+            config: config.clone(),
             latencies: latencies.clone(),
         };
         let (mut worker, feedback) = WorkerPort::new(setup, threads);

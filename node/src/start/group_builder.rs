@@ -196,6 +196,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             registration,
             interned: inner.interned.clone(),
             slow_lines: inner.slow_lines.clone(),
+            comparisons: inner.comparisons.clone(),
             conditions: inner.conditions.clone(),
             simulation_seed: seed,
             has_replacement_log: replacement_log.is_some(),

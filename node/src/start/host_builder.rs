@@ -269,6 +269,7 @@ fn start(
         simulation,
         interned: Arc::default(),
         slow_lines: Arc::default(),
+        comparisons: Arc::default(),
         conditions: Arc::default(),
         runtime,
         ended,

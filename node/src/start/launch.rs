@@ -155,7 +155,6 @@ pub(super) fn launch<E: Engine>(
     let schema = program_schema(&service, &applier, group_setup.as_ref());
     let reader = storage.reader();
     check_logged_schema(&schema, &mut applier, &recovered.outline, &reader, node)?;
-    applier.compare_every(config.compare_every_entries);
     if applier.persisted_index().is_some() {
         // After a crash, a state that persists itself must not be ahead of the log.
         config.apply_ahead_bytes_max = 0;

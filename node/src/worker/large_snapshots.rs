@@ -56,10 +56,9 @@ impl LargeSnapshots {
         self.unverified = 0;
     }
 
-    /// Returns whether a second state fits, and warns once if it does not. The state is at most as
-    /// large as the process, and a quarter of that size is left for other work.
+    /// Returns whether a second state fits, and warns once if it does not.
     fn has_memory(&mut self, usage: Option<MemoryUsage>) -> bool {
-        let lacking = usage.filter(|usage| usage.free_bytes / 5 < usage.used_bytes / 4);
+        let lacking = usage.filter(|usage| !has_room_for_copy(*usage));
         if let Some(usage) = lacking
             && !self.lacks_memory
         {
@@ -73,6 +72,12 @@ impl LargeSnapshots {
         self.lacks_memory = lacking.is_some();
         !self.lacks_memory
     }
+}
+
+/// Returns whether another copy of the state fits. The state is at most as large as the process, and
+/// a quarter of that size is left for other work.
+pub(super) const fn has_room_for_copy(usage: MemoryUsage) -> bool {
+    usage.free_bytes / 5 >= usage.used_bytes / 4
 }
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
 //! [`Worker`]: runs the applier. The [`port`] decides on which task or thread.
 
 pub(crate) mod block_on;
+mod comparison;
 pub(crate) mod fallback_runtime;
 mod large_snapshots;
 pub(crate) mod placement;
 pub(crate) mod port;
+mod strict;
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 use std::{mem, thread};
 
@@ -16,12 +18,15 @@ use futures::channel::mpsc::UnboundedSender;
 use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{
     ChangePosition, Entry, Failure, Index, LogTime, NodeId, Snapshot, SnapshotMark,
-    SnapshotStorage, StopCause, StorageError,
+    SnapshotStorage, StopCause, StorageError, StoreId,
 };
 use quorate_replica::internal::{
-    Announcement, AnyApplier, PendingTimer, ReplySink, Statistics, catch_panic, caught,
+    Announcement, Answer, AnyApplier, AnyReply, ComparisonStatus, Outcome, PendingTimer, ReplySink,
+    Statistics, catch_panic, caught,
 };
-use quorate_replica::{ApplyWork, ClusterVersion, PointInTime, Tickets};
+use quorate_replica::{
+    ApplyWork, ClusterVersion, NodeConfig, PointInTime, Reply, SessionAnswer, Tickets,
+};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tracing::Span;
@@ -34,9 +39,11 @@ use crate::handle::ticket::{ProposalTicket, ReadTicket};
 use crate::metrics::{Latencies, RequestKind};
 use crate::pool::{JobHandle, Pool};
 use crate::worker::block_on::{Owner, ReadSnapshot, WriteSnapshot, wait_for};
+use crate::worker::comparison::Comparer;
 use crate::worker::fallback_runtime::FallbackRuntime;
 use crate::worker::large_snapshots::LargeSnapshots;
 use crate::worker::placement::ApplyPlacement;
+use crate::worker::strict::StrictChecks;
 
 /// A batch of work for a worker.
 pub(crate) enum Work {
@@ -50,8 +57,12 @@ pub(crate) enum Work {
 pub(crate) enum Feedback {
     /// The state machine has applied all entries up to this index.
     Applied(Index),
-    /// The digest of the state after this entry, to be proposed for comparison.
-    Digest(Index, u64),
+    /// The status of the comparisons of replicas has changed.
+    Comparison(Box<ComparisonStatus>),
+    /// The answer of a round of the comparisons, and the cause if its digest has failed.
+    Digest(Box<(Index, Answer, Option<String>)>),
+    /// The outcomes of the entries that were applied with strict checks.
+    Outcomes(Vec<Outcome>),
     /// The agreed version has changed, for example by restoring a snapshot.
     Version(ClusterVersion),
     /// The encoded schema that the members have agreed on has changed.
@@ -85,10 +96,10 @@ pub(crate) struct Worker {
     pub(crate) runtime: Handle,
     /// Closes when the node is dropped. A snapshot then stops waiting for its storage.
     owner: Owner,
-    /// Closes when the snapshot in progress has been written.
-    writing: Option<oneshot::Receiver<()>>,
-    /// The job of that snapshot on the host's threads, where it may wait for other groups.
-    writing_job: Option<JobHandle>,
+    /// The snapshot in progress.
+    writing: Option<Background>,
+    comparer: Comparer,
+    strict: Option<Box<StrictChecks>>,
     /// The last version that was reported.
     version: ClusterVersion,
     /// The last agreed schema that was reported.
@@ -105,11 +116,34 @@ pub(crate) struct Worker {
     restored: Option<Index>,
     /// Whether the worker should run on the node's task or on a thread.
     pub(crate) placement: ApplyPlacement,
-    /// The host's threads that write snapshots. `None` for a node without a host.
+    /// The host's threads that write snapshots and compute digests. `None` for a node without a host.
     writers: Option<Arc<Pool>>,
     /// Whether applying has failed. The worker then ignores all further work.
     failed: bool,
     latencies: Arc<Latencies>,
+}
+
+/// Work that runs on another thread.
+struct Background {
+    /// Closes when the work has ended.
+    ended: oneshot::Receiver<()>,
+    /// The job on the host's threads, where it may wait for other groups.
+    job: Option<JobHandle>,
+}
+
+impl Background {
+    fn is_running(&mut self) -> bool {
+        self.ended.try_recv() == Err(oneshot::error::TryRecvError::Empty)
+    }
+
+    /// Withdraws the work if it has not begun, and otherwise waits for its end.
+    async fn end(&mut self) {
+        // Dropping the state machine's snapshot may panic.
+        let _ = caught(|| self.job = None);
+        if self.is_running() {
+            let _ = (&mut self.ended).await;
+        }
+    }
 }
 
 /// The parts of a [`Worker`] that the builder provides.
@@ -119,7 +153,8 @@ pub(crate) struct WorkerSetup {
     pub(crate) runtime: Handle,
     pub(crate) placement: ApplyPlacement,
     pub(crate) node: NodeId,
-    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) store: StoreId,
+    pub(crate) config: NodeConfig,
     pub(crate) latencies: Arc<Latencies>,
 }
 
@@ -131,33 +166,37 @@ impl Worker {
         writers: Option<Arc<Pool>>,
     ) -> (Self, watch::Sender<()>) {
         let WorkerSetup {
-            applier,
+            mut applier,
             snapshots,
             runtime,
             placement,
             node,
-            labels,
+            store,
+            config,
             latencies,
         } = setup;
+        applier.compare_as(node, store);
+        let is_strict = config.strict_checks == Some(true);
         let (owner_sender, owner) = watch::channel(());
         let version = applier.cluster_version();
         let schema = applier.agreed_schema().clone();
         let writing = None;
         let failed = false;
         let mut worker = Self {
+            comparer: Comparer::new(store, config.compare_interval_min, latencies.now()),
+            strict: is_strict.then(|| Box::new(StrictChecks::new(&applier))),
             applier,
             snapshots,
             feedback,
             runtime,
             owner,
             writing,
-            writing_job: None,
             version,
             schema,
             timer: None,
             is_announcing: false,
             node,
-            labels,
+            labels: config.labels,
             large_snapshots: None,
             restored: None,
             placement,
@@ -244,9 +283,6 @@ impl Worker {
         match applied {
             Ok(()) => {
                 self.placement.check_may_block(self.applier.machine());
-                if let Some((index, digest)) = self.applier.take_digest() {
-                    feedback.push(Feedback::Digest(index, digest));
-                }
                 let version = self.applier.cluster_version();
                 if version != self.version {
                     self.version = version;
@@ -276,8 +312,9 @@ impl Worker {
     }
 
     /// Reports the entries that this node has to propose by itself, if they have changed: the state
-    /// machine's next timer, and the announcement of the node's labels.
+    /// machine's next timer, the announcement of the node's labels, and the comparisons.
     fn report_due_proposals(&mut self, feedback: &mut Vec<Feedback>) -> Result<(), Failure> {
+        self.report_comparisons(feedback)?;
         let timer = self.applier.next_timer()?;
         if timer.as_ref() != self.timer.as_deref() {
             self.timer = timer.map(Box::new);
@@ -325,7 +362,12 @@ impl Worker {
                 ApplyWork::Entry { entry, mut tickets } if entry.index > self.applier.applied() => {
                     release_budget(&mut tickets);
                     responders.push(Responder::new(entry.index, tickets, &self.latencies));
+                    let inspected = self.inspects(&entry).then(|| entry.clone());
                     entries.push(entry);
+                    if let Some(entry) = inspected {
+                        self.commit(&mem::take(&mut entries), mem::take(&mut responders))?;
+                        self.inspect(&entry);
+                    }
                 }
                 work => {
                     self.commit(&mem::take(&mut entries), mem::take(&mut responders))?;
@@ -340,13 +382,13 @@ impl Worker {
     /// that their next reads see their writes.
     fn commit(&mut self, entries: &[Entry], responders: Vec<Responder>) -> Result<(), Failure> {
         let started = entries.first().and_then(|_| self.latencies.now());
-        let replies = self
-            .applier
-            .apply_all(entries, &|position| responders[position].has_tickets())?;
+        let is_awaited = |at: usize| self.strict.is_some() || responders[at].has_tickets();
+        let replies = self.applier.apply_all(entries, &is_awaited)?;
         self.latencies.record_apply(started);
+        let is_sound = self.applier.comparison_record().is_sound();
         for (replies, mut responder) in replies.into_iter().zip(responders) {
             for reply in replies {
-                reply.lend(|reply| responder.respond(reply));
+                reply.lend(|reply| respond(reply, &mut responder, &mut self.strict, is_sound));
             }
         }
         Ok(())
@@ -383,14 +425,21 @@ impl Worker {
                     // requested snapshot.
                     return self.applier.skip(&entry);
                 }
-                if tickets.is_empty() {
-                    return self.applier.apply(&entry, &mut ReplySink::default());
+                if tickets.is_empty() && self.strict.is_none() {
+                    self.applier.apply(&entry, &mut ReplySink::default())?;
+                } else {
+                    let is_sound = self.applier.comparison_record().is_sound();
+                    let mut responder = Responder::new(entry.index, tickets, &self.latencies);
+                    let mut receive = |reply: AnyReply<'_>| {
+                        respond(reply, &mut responder, &mut self.strict, is_sound);
+                    };
+                    self.applier
+                        .apply(&entry, &mut ReplySink::new(&mut receive))?;
                 }
-                let mut responder = Responder::new(entry.index, tickets, &self.latencies);
-                self.applier.apply(
-                    &entry,
-                    &mut ReplySink::new(&mut |reply| responder.respond(reply)),
-                )
+                if self.inspects(&entry) {
+                    self.inspect(&entry);
+                }
+                Ok(())
             }
             ApplyWork::Bootstrapped(members) => self.applier.bootstrapped(members),
             // The previous restore has found a newer snapshot than it asked for.
@@ -431,13 +480,8 @@ impl Worker {
     fn write_in_background(&mut self, point: PointInTime<impl Snapshot>) {
         let snapshots = self.snapshots.clone();
         let feedback = self.feedback.clone();
-        let runtime = self.runtime.clone();
         let owner = self.owner.clone();
-        let (written_sender, writing) = oneshot::channel::<()>();
-        let span = Span::current();
         let write = move || {
-            let _span = span.entered();
-            let _guard = runtime.enter();
             let taken = match write_snapshot(point, &*snapshots, owner) {
                 Ok((mark, bytes)) => {
                     let _ = feedback.unbounded_send(Feedback::SnapshotBytes(bytes));
@@ -450,35 +494,67 @@ impl Worker {
             drop(snapshots);
             // The node may have stopped meanwhile.
             let _ = feedback.unbounded_send(taken);
-            drop(written_sender);
         };
-        if let Some(writers) = &self.writers {
-            self.writing = Some(writing);
-            self.writing_job = Some(writers.submit(write));
-            return;
-        }
-        match thread::Builder::new()
-            .name("quorate-snapshot".to_owned())
-            .spawn(write)
-        {
-            Ok(_) => self.writing = Some(writing),
+        match self.in_background("quorate-snapshot", write) {
+            Ok(writing) => self.writing = Some(writing),
             Err(error) => self.report(Feedback::SnapshotTaken(Err(error.to_string()))),
         }
     }
 
-    /// Waits for the snapshot in progress. It must not appear in the data directory after another
-    /// node has opened that directory. Withdraws a snapshot that has not begun.
-    pub(crate) async fn wait_for_snapshot(&mut self) {
-        // Dropping the state machine's snapshot may panic.
-        let _ = caught(|| self.writing_job = None);
-        if let Some(writing) = self.writing.take() {
-            let _ = writing.await;
+    /// Runs `work` on the host's threads, or else on a new thread with `name`.
+    fn in_background(
+        &self,
+        name: &str,
+        work: impl FnOnce() + Send + 'static,
+    ) -> io::Result<Background> {
+        let runtime = self.runtime.clone();
+        let (running, ended) = oneshot::channel::<()>();
+        let span = Span::current();
+        let run = move || {
+            let _span = span.entered();
+            let _guard = runtime.enter();
+            work();
+            drop(running);
+        };
+        let job = if let Some(writers) = &self.writers {
+            Some(writers.submit(run))
+        } else {
+            thread::Builder::new().name(name.to_owned()).spawn(run)?;
+            None
+        };
+        Ok(Background { ended, job })
+    }
+
+    /// Waits for the snapshot and the digests in progress. They must not use the data directory
+    /// after another node has opened that directory. Withdraws those that have not begun.
+    pub(crate) async fn wait_for_background(&mut self) {
+        if let Some(mut writing) = self.writing.take() {
+            writing.end().await;
         }
+        self.end_digests().await;
     }
 
     pub(crate) fn report(&self, feedback: Feedback) {
         // The node may have stopped meanwhile.
         let _ = self.feedback.unbounded_send(feedback);
+    }
+}
+
+/// Passes `reply` to its client. Unless the state `is_sound`, the outcome of a command is unknown.
+#[inline]
+fn respond(
+    reply: AnyReply<'_>,
+    responder: &mut Responder,
+    strict: &mut Option<Box<StrictChecks>>,
+    is_sound: bool,
+) {
+    if let Some(strict) = strict {
+        strict.record_reply(&reply);
+    }
+    if is_sound || matches!(reply, Reply::Session(Ok(SessionAnswer::Closed))) {
+        responder.respond(reply);
+    } else {
+        responder.abandon();
     }
 }
 

@@ -9,7 +9,7 @@ use std::{io, mem, thread};
 use futures::channel::mpsc::{UnboundedReceiver, unbounded};
 use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::{NodeId, StopCause};
-use quorate_replica::internal::caught;
+use quorate_replica::internal::{Step, caught};
 use quorate_replica::{ApplyOn, ApplyWork};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::sync::watch;
@@ -285,7 +285,7 @@ impl WorkerPort {
             Location::Pool { returned, .. } => returned.await.ok()?,
             Location::Lost => return None,
         };
-        worker.wait_for_snapshot().await;
+        worker.wait_for_background().await;
         drop(owner);
         Some(worker)
     }
@@ -350,18 +350,19 @@ fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot:
         feedback.push(panicked(message));
     }
     report(&mut feedback);
-    block_on(worker.wait_for_snapshot());
+    block_on(worker.wait_for_background());
     drop(worker);
     drop(return_to);
 }
 
-/// Returns whether `works` are too slow for the node's task. A snapshot may copy the whole state.
+/// Returns whether `works` are too slow for the node's task. A snapshot or a comparison may copy
+/// the whole state.
 fn takes_long<P>(works: &[ApplyWork<P>]) -> bool {
     let mut commands = 0_u32;
     works.iter().any(|work| match work {
         ApplyWork::Entry { entry, .. } => {
             commands = commands.saturating_add(entry.count);
-            commands > COMMANDS_MAX
+            commands > COMMANDS_MAX || Step::urgency_in(entry).is_some()
         }
         ApplyWork::Bootstrapped(_) => false,
         ApplyWork::Restore(_) | ApplyWork::Snapshot => true,

@@ -53,6 +53,7 @@ impl Incarnations {
             1 => NodeConfig::default().snapshot_every_bytes(0),
             _ => NodeConfig::default().snapshot_every_bytes(1 << 10),
         };
+        let config = config.compare_interval_min(Duration::from_secs(2));
         let shared = world.clone();
         let program = move |booted| boot::<E, _>(booted, shared.clone(), config.clone());
         Self {

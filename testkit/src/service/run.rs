@@ -193,7 +193,7 @@ impl Cluster {
             .snapshot_every_entries(rng.choose([8, 20, 100]))
             .keep_bytes(rng.choose([0, 0, 0, 1 << 10, 1 << 10, 1 << 20]))
             .cache_bytes_max(rng.choose([0, 1 << 20]))
-            .compare_every_entries(rng.choose([0, 50]));
+            .compare_interval_min(Duration::from_millis(rng.choose([100, 2000])));
         let mut draw_time = || Duration::from_millis(rng.below(FAULT_SECONDS * 1000));
         let idle_from = draw_time();
         let add_member_at = (nodes >= NEW_MEMBER.0).then(draw_time);

@@ -7,7 +7,7 @@ use std::path::Path;
 use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
 use quorate::config::{FileLogConfig, RecoveryMode};
-use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::engine::Engine;
 use quorate::{FileLog, NodeId};
 use quorate_consensus_api::{Index, Membership};
@@ -371,6 +371,10 @@ fn open_database_that_drops_records_fails() {
 
         fn export(&self) -> Result<Export, DiskError> {
             Err("no export".into())
+        }
+
+        fn digest_view(&self) -> Result<DigestView, DiskError> {
+            Ok(DigestView::new(|_| Ok(())))
         }
     }
 

@@ -1,5 +1,4 @@
-//! State machines that persist their own state, cannot restore their snapshots, or are not
-//! deterministic.
+//! State machines that persist their own state, or cannot restore their snapshots.
 
 use std::io::Read;
 use std::path::Path;
@@ -9,12 +8,9 @@ use bytes::Bytes;
 use quorate::engine::Engine;
 use quorate::machine::{Failure, Index, SerdeSnapshot};
 use quorate::storage::SessionOp;
-use quorate::{
-    ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine, snapshot_with_serde,
-};
+use quorate::{ApplyContext, Error, FileLog, Node, NodeConfig, StartError, StateMachine};
 use quorate_tests::nodes::wait_for_warning;
 use quorate_tests::{ClusterSetup, lone_node};
-use serde::{Deserialize, Serialize};
 
 /// The durable state of [`Persistent`], simulated by memory that outlives the node.
 #[derive(Default)]
@@ -172,73 +168,5 @@ pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
         assert!(warning.contains("missing"), "{warning}");
         assert_eq!(node.status().snapshot, Index(0), "the log is not compacted");
         node.shutdown().await;
-    }
-}
-
-/// A sum that miscalculates on the command `diverges_at`, so that a replica diverges.
-#[derive(Clone, Serialize, Deserialize)]
-struct Sum {
-    sum: u64,
-    #[serde(skip)]
-    diverges_at: Option<u64>,
-}
-
-impl StateMachine for Sum {
-    type Command = u64;
-    type Response = u64;
-
-    fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
-        self.sum += if self.diverges_at == Some(add) {
-            1
-        } else {
-            add
-        };
-        self.sum
-    }
-
-    fn digest(&self) -> Option<u64> {
-        Some(self.sum)
-    }
-
-    snapshot_with_serde!();
-}
-
-pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
-    let setup = ClusterSetup::<E>::new("sums", 1..=3)
-        .config(NodeConfig::default().compare_every_entries(5));
-    let nodes = [1, 2, 3].map(|id| {
-        setup.start_node(
-            id,
-            Sum {
-                sum: 0,
-                diverges_at: (id == 2).then_some(13),
-            },
-        )
-    });
-    let healthy = &nodes[0];
-    for add in 0..13 {
-        healthy.propose(add).await.unwrap();
-    }
-    assert!(
-        nodes.iter().all(|node| node.status().stopped.is_none()),
-        "equal states stop nobody"
-    );
-    let mut status = nodes[1].watch();
-    let mut add = 13;
-    while status.borrow_and_update().stopped.is_none() {
-        // The diverged node may be the leader. Proposals forwarded to it may then have an unknown
-        // outcome.
-        let _ = healthy.propose(add).await;
-        add += 1;
-        assert!(add < 10_000, "the difference is never found");
-    }
-    let cause = nodes[1].status().stopped.unwrap().to_string();
-    assert!(
-        cause.contains("the state after entry") && cause.contains("that of a majority"),
-        "{cause}"
-    );
-    for node in [&nodes[0], &nodes[2]] {
-        while node.propose(1).await.is_err() {}
-        assert_eq!(node.status().stopped, None);
     }
 }

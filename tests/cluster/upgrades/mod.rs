@@ -24,18 +24,6 @@ macro_rules! jobs_with {
     };
 }
 
-/// Defines a `#[test]` on one engine for each listed function, with a timeout of 3 minutes.
-macro_rules! on_engine {
-    ($name:ident, $engine:ty, $($test:ident,)+) => {
-        mod $name {
-            $(#[test]
-            fn $test() {
-                quorate_tests::in_time(180, super::$test::<$engine>());
-            })+
-        }
-    };
-}
-
 #[cfg(all(feature = "json", feature = "client"))]
 mod changed_types;
 mod finalize;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskStateMachine, Export};
 use quorate::machine::LogTime;
 use quorate::outbox::{Outbox, OutboxQueue};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
@@ -123,6 +123,11 @@ impl DiskStateMachine for DiskTasks {
 
     fn export(&self) -> Result<Export, DiskError> {
         Err("no test exports this database".into())
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let tasks = serde_json::to_vec(&*self.tasks.lock().unwrap())?;
+        Ok(DigestView::new(move |digest| digest.add([tasks])))
     }
 
     fn next_timer(&self) -> Result<Option<(LogTime, Command)>, DiskError> {

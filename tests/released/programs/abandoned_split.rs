@@ -4,7 +4,9 @@
 use std::path::Path;
 
 use quorate::config::{FileLogConfig, RecoveryMode};
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
+};
 use quorate::host::SharedFileLog;
 use quorate::local::LocalNetwork;
 use quorate::{Host, NodeConfig, Raft};
@@ -93,6 +95,17 @@ impl DiskStateMachine for Stock {
                     .insert(item.value(), count.value())?;
             }
             Ok(transaction.commit()?)
+        }))
+    }
+
+    fn digest_view(&self) -> Fallible<DigestView> {
+        let view = self.0.begin_read()?.open_table(COUNTS)?;
+        Ok(DigestView::new(move |digest| {
+            for row in view.iter()? {
+                let (key, value) = row?;
+                digest.add([key.value(), &value.value().to_le_bytes()])?;
+            }
+            Ok(())
         }))
     }
 }

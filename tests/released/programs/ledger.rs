@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use quorate::{ApplyContext, Queryable, Raft, StateMachine, snapshot_with_serde};
 use quorate_service::Service;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
@@ -114,6 +114,13 @@ impl DiskStateMachine for InDatabase {
             let transaction = copy.0.begin_write()?;
             transaction.open_table(TOTAL)?.insert((), total)?;
             Ok(transaction.commit()?)
+        }))
+    }
+
+    fn digest_view(&self) -> Fallible<DigestView> {
+        let total = self.total()?;
+        Ok(DigestView::new(move |digest| {
+            digest.add([total.to_le_bytes()])
         }))
     }
 }

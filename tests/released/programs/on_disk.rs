@@ -12,7 +12,9 @@ use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
 use quorate::changes::{ChangeError, ChangePosition};
 use quorate::config::{FileLogConfig, RecoveryMode};
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
+};
 use quorate::internal::{Destination, RestoreSource};
 use quorate::local::LocalNetwork;
 use quorate::machine::{Index, LogTime, Member, Payload, SessionId};
@@ -135,6 +137,17 @@ impl DiskStateMachine for Counters {
         let all = self.all()?;
         Ok(Export::new(move |directory| {
             Self::open(directory)?.insert(all)
+        }))
+    }
+
+    fn digest_view(&self) -> Fallible<DigestView> {
+        let view = self.0.begin_read()?.open_table(COUNTERS)?;
+        Ok(DigestView::new(move |digest| {
+            for row in view.iter()? {
+                let (name, count) = row?;
+                digest.add([name.value().as_bytes(), &count.value().to_le_bytes()])?;
+            }
+            Ok(())
         }))
     }
 

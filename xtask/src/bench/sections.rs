@@ -36,7 +36,7 @@ pub(super) const PACKAGES: [&str; 5] = [
 ];
 
 /// The sections, in the order in which they run.
-pub(super) const SECTIONS: [Section; 12] = [
+pub(super) const SECTIONS: [Section; 13] = [
     Section {
         name: "openraft",
         about: "the library beside openraft: sustained rate, latency, snapshots",
@@ -79,6 +79,14 @@ pub(super) const SECTIONS: [Section; 12] = [
         options: "",
         short: "--short",
         tables: &["engines", "engines-baseline"],
+    },
+    Section {
+        name: "comparison",
+        about: "the throughput that the comparison of replicas costs",
+        program: Program::Bench("comparison"),
+        options: "",
+        short: "--keys 1000 --rounds 1",
+        tables: &["comparison"],
     },
     Section {
         name: "groups",

@@ -9,6 +9,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 
 use postcard::de_flavors::Flavor;
 use postcard::{Deserializer, Error};
+use quorate_serde_check::round_trip::Format;
+use quorate_serde_check::round_trip::fingerprint::fingerprint;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -16,7 +18,8 @@ pub use self::checked::StateFormat;
 #[cfg(any(test, feature = "json"))]
 pub(crate) use self::checked::write_checked;
 pub use self::old_state::{OldState, WithoutDefault};
-use crate::{Failure, Snapshot};
+use crate::state_machine::canonical::Canonical;
+use crate::{Failure, Snapshot, TypeSchema};
 
 /// A snapshot that holds a clone of a serde state machine, and writes it with postcard. A state
 /// that would not be restored unchanged is refused. See [`snapshot_with_serde!`](crate::snapshot_with_serde).
@@ -31,6 +34,10 @@ impl<S: Serialize + DeserializeOwned + Send + 'static> Snapshot for SerdeSnapsho
     fn write_canonical(self, out: &mut dyn Write) -> io::Result<()> {
         write_canonical(&self.0, out)
     }
+
+    fn write_compared(self, out: &mut dyn Write) -> io::Result<Canonical> {
+        write_compared(&self.0, TypeSchema::of::<S>(Format::Postcard).digest(), out)
+    }
 }
 
 /// Writes a digest of `state` that does not depend on the order of its hash maps and hash sets.
@@ -38,8 +45,24 @@ fn write_canonical(state: &impl Serialize, out: &mut dyn Write) -> io::Result<()
     out.write_all(&quorate_serde_check::canonical::digest(state).map_err(io::Error::other)?)
 }
 
+/// Writes the canonical digest of `state`, and returns a digest that also ignores the order of lists.
+fn write_compared(
+    state: &impl Serialize,
+    format: u32,
+    out: &mut dyn Write,
+) -> io::Result<Canonical> {
+    write_canonical(state, out)?;
+    let content = fingerprint(state, Format::Postcard);
+    Ok(
+        content.map_or(Canonical::Unknown, |content| Canonical::ExceptLists {
+            format,
+            content,
+        }),
+    )
+}
+
 /// A function that encodes a state in one format.
-type Writer<S> = fn(S, &mut dyn Write) -> io::Result<()>;
+type Writer<S, T = ()> = fn(S, &mut dyn Write) -> io::Result<T>;
 
 /// A snapshot that holds a clone of a state machine together with the format to write, for a state
 /// that has several formats. See [`snapshot_with_serde!`](crate::snapshot_with_serde).
@@ -47,6 +70,7 @@ pub struct SerdeForm<S> {
     state: S,
     write: Writer<S>,
     write_canonical: Writer<S>,
+    write_compared: Writer<S, Canonical>,
 }
 
 impl<S: Send + 'static> SerdeForm<S> {
@@ -59,16 +83,25 @@ impl<S: Send + 'static> SerdeForm<S> {
 
     /// Creates a snapshot that is written by `write`, and whose canonical encoding is that of `T`.
     pub(crate) fn with_writer<T: From<S> + Serialize>(state: S, write: Writer<S>) -> Self {
-        Self::new(state, write, |state, out| {
-            write_canonical(&T::from(state), out)
-        })
+        Self::new(
+            state,
+            write,
+            |state, out| write_canonical(&T::from(state), out),
+            |state, out| write_compared(&T::from(state), 0, out),
+        )
     }
 
-    pub(crate) fn new(state: S, write: Writer<S>, write_canonical: Writer<S>) -> Self {
+    pub(crate) fn new(
+        state: S,
+        write: Writer<S>,
+        write_canonical: Writer<S>,
+        write_compared: Writer<S, Canonical>,
+    ) -> Self {
         Self {
             state,
             write,
             write_canonical,
+            write_compared,
         }
     }
 }
@@ -80,6 +113,10 @@ impl<S: Send + 'static> Snapshot for SerdeForm<S> {
 
     fn write_canonical(self, out: &mut dyn Write) -> io::Result<()> {
         (self.write_canonical)(self.state, out)
+    }
+
+    fn write_compared(self, out: &mut dyn Write) -> io::Result<Canonical> {
+        (self.write_compared)(self.state, out)
     }
 }
 

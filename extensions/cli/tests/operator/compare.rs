@@ -9,10 +9,12 @@ use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::disk::OnDisk;
 use quorate::{
-    ApplyContext, ClientListener, Node, Queryable, Raft, StateMachine, snapshot_with_serde,
+    ApplyContext, ClientListener, Node, NodeConfig, Queryable, Raft, StateMachine,
+    snapshot_with_serde,
 };
 use quorate_tests::ClusterSetup;
 use quorate_tests::jobs::{Command, DiskJobs, Probe};
+use quorate_tests::nodes::wait_until_stopped;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 
@@ -85,7 +87,9 @@ async fn compare_under_load<S: StateMachine>(
 
 #[tokio::test]
 async fn compare_names_replica_that_differs_and_member_that_is_down() {
-    let setup = ClusterSetup::<Raft>::new("counts", 1..=3);
+    // The replica that differs would stop after the first comparison.
+    let config = NodeConfig::default().compare_interval_min(Duration::ZERO);
+    let setup = ClusterSetup::<Raft>::new("counts", 1..=3).config(config);
     let nodes = [1, 2, 3].map(|id| {
         setup.start_node(
             id,
@@ -135,6 +139,32 @@ async fn compare_names_replica_that_differs_and_member_that_is_down() {
         code == 1 && output.contains("belongs to another cluster"),
         "{output}"
     );
+}
+
+#[tokio::test]
+async fn replica_that_differs_stops_and_trust_takes_only_node_of_majority() {
+    let setup = ClusterSetup::<Raft>::new("counts", 1..=3);
+    let counts = |id| Counts {
+        is_faulty: id == 2,
+        ..Counts::default()
+    };
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, counts(id)));
+    let (_listeners, endpoint) = listen(&nodes).await;
+    for (node, refusal) in [(1, "knows of no difference"), (9, "is not a member")] {
+        let (code, output) = quorate(&endpoint, &format!("compare --trust {node}")).await;
+        assert!(code == 1 && output.contains(refusal), "{output}");
+    }
+    nodes[0].propose(-1).await.unwrap();
+    run_until(&endpoint, "compare", "DIVERGED").await;
+    wait_until_stopped(&nodes[1]).await;
+    run_until(&endpoint, "status", "compare --trust 1").await;
+    assert_eq!(quorate(&endpoint, "compare --trust 2").await.0, 1);
+    run_until(
+        &endpoint,
+        "compare --trust 3",
+        "differ from node 3 now copy",
+    )
+    .await;
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate::client::InProcess;
 use quorate::config::ClientConfig;
-use quorate::disk::{ApplyBatch, DiskError, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::local::LocalNetwork;
 use quorate::machine::{Failure, LogTime};
 use quorate::offline::{NewMember, Survivor, Until, restore_until};
@@ -287,6 +287,10 @@ impl DiskStateMachine for FaultyMigration {
 
     fn export(&self) -> Result<Export, DiskError> {
         self.0.export()
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        self.0.digest_view()
     }
 
     fn machine_version(&self) -> u32 {

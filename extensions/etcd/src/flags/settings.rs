@@ -17,9 +17,6 @@ use super::table::NO_DISCOVERY;
 use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
 use super::url::{address, list};
 
-/// Interval at which the members compare state digests. The store updates its digest incrementally,
-/// so a comparison costs one entry per member.
-const COMPARED_EVERY_ENTRIES: u64 = 10_000;
 /// Amount of log between snapshots: four times the default, because each snapshot writes all keys
 /// and their history.
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
@@ -279,7 +276,6 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
         .election_timeout_min(election)
         .election_timeout_max(election.saturating_mul(2))
         .command_bytes_max(COMMAND_BYTES_MAX)
-        .compare_every_entries(COMPARED_EVERY_ENTRIES)
         .snapshot_every_bytes(SNAPSHOT_EVERY_BYTES)
         .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
         .manual_finalize(flags.is_on("manual-finalize"))

@@ -10,6 +10,7 @@
 use std::io::{self, BufRead, Read, Write};
 
 use bytes::Bytes;
+use quorate::internal::Canonical;
 use quorate::machine::{Failure, LogTime, Snapshot};
 
 use super::keyspace::{Pair, Value};
@@ -49,6 +50,10 @@ impl Snapshot for StoreSnapshot {
             out.write_all(&value.bytes)?;
         }
         out.flush()
+    }
+
+    fn write_compared(self, out: &mut dyn Write) -> io::Result<Canonical> {
+        self.write_to(out).map(|()| Canonical::Always)
     }
 }
 

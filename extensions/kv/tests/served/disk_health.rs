@@ -213,7 +213,7 @@ fn damaged_or_missing_snapshot_at_start_comes_from_peer() {
         cluster.kill(2);
         damage(&file);
         cluster.start_member(1);
-        let words = "started with a damaged snapshot";
+        let words = "its state is damaged";
         cluster.wait_for_problem(1, "data_damaged", words);
         assert!(cluster.page(1, "/ready").unwrap().contains(" 503 "));
         cluster.start_member(2);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use quorate::disk::{ApplyBatch, DiskQueryable, DiskStateMachine, Export};
+use quorate::disk::{ApplyBatch, DigestView, DiskQueryable, DiskStateMachine, Export};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
 use quorate_partitions::{DiskPartition, Key, KeyRange, Page, Partition, Partitions};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
@@ -203,6 +203,17 @@ impl DiskStateMachine for InRedb {
             }
             drop(table);
             Ok(transaction.commit()?)
+        }))
+    }
+
+    fn digest_view(&self) -> Result<DigestView> {
+        let view = self.0.begin_read()?.open_table(ROWS)?;
+        Ok(DigestView::new(move |digest| {
+            for row in view.iter()? {
+                let (key, value) = row?;
+                digest.add([key.value(), value.value()])?;
+            }
+            Ok(())
         }))
     }
 }

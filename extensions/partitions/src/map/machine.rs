@@ -80,6 +80,11 @@ impl LatestMap {
         self.publish(Published { map, is_own: false });
     }
 
+    /// Records that a snapshot replaces this host's own map, which may have diverged.
+    fn disown(&self) {
+        ignore_poison(self.published.write()).is_own = false;
+    }
+
     fn publish(&self, new: Published) {
         let mut published = ignore_poison(self.published.write());
         let rank = |it: &Published| (it.map.epoch(), it.is_own);
@@ -179,6 +184,7 @@ impl StateMachine for MapMachine {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         self.map = Arc::new(SerdeSnapshot::read_from(from)?);
+        self.latest.disown();
         self.publish();
         Ok(())
     }

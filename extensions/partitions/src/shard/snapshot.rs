@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 
+use quorate_consensus_api::internal::Canonical;
 use quorate_consensus_api::{Failure, SerdeSnapshot, Snapshot};
 
 use crate::mutation::mutated;
@@ -65,6 +66,14 @@ impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
             half.write_canonical(out)?;
         }
         self.state.write_canonical(out)
+    }
+
+    fn write_compared(self, out: &mut dyn Write) -> io::Result<Canonical> {
+        write_part(SerdeSnapshot(self.metadata), out)?;
+        if let Some(half) = self.half {
+            half.write_compared(out)?;
+        }
+        self.state.write_compared(out)
     }
 }
 

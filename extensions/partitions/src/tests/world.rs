@@ -104,6 +104,7 @@ pub(crate) fn short_logs() -> NodeConfig {
     NodeConfig::default()
         .snapshot_every_entries(12)
         .keep_bytes(0)
+        .compare_interval_min(Duration::from_secs(3))
 }
 
 /// A simulated cluster with its recorded history. `S` is the state of a partition.

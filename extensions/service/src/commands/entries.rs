@@ -5,7 +5,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use quorate::StartError;
-use quorate::internal::{EntryReader, WallTimes, open_entries, select_replay};
+use quorate::client::ClientSchema;
+use quorate::internal::{CommandCheck, EntryReader, WallTimes, open_entries, select_replay};
 use quorate::machine::{Index, LogTime};
 use quorate::offline::{History, HistoryError, Until};
 use quorate::storage::{Entry, StorageError};
@@ -30,7 +31,7 @@ pub(super) struct Entries<'a> {
 }
 
 enum Source<'a> {
-    Stored(Box<dyn History>),
+    Stored(Box<dyn History>, CommandCheck),
     Running(EntryReader, &'a Runtime),
 }
 
@@ -40,8 +41,9 @@ impl<'a> Entries<'a> {
         path: &Path,
         from: Option<Until>,
         until: Option<Until>,
+        mut check: CommandCheck,
     ) -> Result<Self, Explanation> {
-        let opened = open_entries(&select_replay(path, from, until));
+        let opened = open_entries(&select_replay(path, from, until), &mut check);
         let stored = opened.map_err(|error| match error {
             HistoryError::Log(StartError::Storage(StorageError::Locked { .. })) => error
                 .explain()
@@ -53,7 +55,7 @@ impl<'a> Entries<'a> {
             time_before: stored.time_before,
             wall_times: stored.wall_times,
             last: Some(stored.history.info().last),
-            source: Source::Stored(stored.history),
+            source: Source::Stored(stored.history, check),
         })
     }
 
@@ -62,9 +64,11 @@ impl<'a> Entries<'a> {
         runtime: &'a Runtime,
         options: &Options,
         follows: bool,
+        schema: ClientSchema,
     ) -> Result<Self, Explanation> {
         let admin = options.admin(&options.endpoints()?, &options.read_credentials()?);
         let mut reader = EntryReader::new(admin);
+        runtime.block_on(reader.check_schema(schema))?;
         let (first, applied) = runtime.block_on(reader.bounds())?;
         Ok(Self {
             source: Source::Running(reader, runtime),
@@ -78,7 +82,7 @@ impl<'a> Entries<'a> {
     /// Returns whether the source knows that the entry `index` is committed.
     pub(super) fn is_committed(&self, index: Index) -> bool {
         match &self.source {
-            Source::Stored(history) => index <= history.info().committed,
+            Source::Stored(history, _) => index <= history.info().committed,
             Source::Running(..) => true,
         }
     }
@@ -89,7 +93,14 @@ impl<'a> Entries<'a> {
             return Ok(Vec::new());
         }
         let entries = match &mut self.source {
-            Source::Stored(history) => history.entries(self.next)?,
+            Source::Stored(history, check) => {
+                let entries = history.entries(self.next)?;
+                let checked = entries
+                    .iter()
+                    .try_for_each(|entry| check.check_entry(entry));
+                checked.map_err(|cause| cause.to_string())?;
+                entries
+            }
             Source::Running(reader, runtime) => {
                 let entries = wait_for_entries(reader, runtime, self.next)?;
                 for entry in &entries {

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::{ArgMatches, Args, Command};
 use quorate::changes::ChangePosition;
-use quorate::internal::{CommandFinder, WallTimes};
-use quorate::machine::LogTime;
+use quorate::client::ClientSchema;
+use quorate::internal::{CommandCheck, CommandFinder, WallTimes};
+use quorate::machine::{LogTime, Payload};
 use quorate::offline::Until;
 use quorate_cli::internal::Options;
 use quorate_program::Explanation;
@@ -14,8 +15,9 @@ use tokio::runtime::Runtime;
 
 use crate::commands::entries::Entries;
 use crate::commands::exit::Exit;
-use crate::commands::output::{Interrupted, Line, Output, Shown};
+use crate::commands::output::{Interrupted, Line, Output, Shown, decode};
 use crate::commands::setup::{flags, init_logging};
+use crate::servable::Servable;
 
 /// Decodes a command, and formats it as JSON or as text.
 type Decode = fn(Bytes, bool) -> Shown;
@@ -51,14 +53,18 @@ pub(super) fn with_listing(log: Command, program: &str) -> Command {
 }
 
 /// Runs the command.
-pub(super) fn list(runtime: &Runtime, matches: &ArgMatches, decode: Decode) -> Result<(), Exit> {
+pub(super) fn list<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Result<(), Exit> {
     let options: Options = flags(matches)?;
     let flags: LogFlags = flags(matches)?;
     init_logging()?;
     let entries = match &flags.source {
-        Some(path) => Entries::stored(path, flags.from, flags.until)?,
-        None => Entries::running(runtime, &options, flags.follow)?,
+        Some(path) => {
+            let check = CommandCheck::new(S::Command::type_schema());
+            Entries::stored(path, flags.from, flags.until, check)?
+        }
+        None => Entries::running(runtime, &options, flags.follow, ClientSchema::of::<S>())?,
     };
+    let decode = decode::<S::Command>;
     Output::read_only(|output| print(entries, &flags, decode, options.is_json(), output))
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn run<S: Servable>(
             "call" => requests::call::<S>(&runtime, matches)?,
             "query" => requests::query::<S>(&runtime, matches)?,
             "log" if matches.subcommand().is_none() => {
-                log::list(&runtime, matches, output::decode::<S::Command>)?;
+                log::list::<S>(&runtime, matches)?;
             }
             "replay" => replay::replay(&runtime, state, matches)?,
             "rehearse" => replay::rehearse(&runtime, state, matches)?,

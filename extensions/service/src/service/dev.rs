@@ -116,6 +116,7 @@ impl DevOptions {
         configs.status_page.pages = others
             .map(|other| (u64::from(other).into(), self.page_url(other)))
             .collect();
+        configs.node.strict_checks.get_or_insert(true);
         let mut setup = MemberSetup::load(options, configs, Reloader::default())?;
         if !self.common.client_secrets.are_required() {
             setup.access = setup.access.anonymous(Permission::Administer);

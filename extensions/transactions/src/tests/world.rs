@@ -135,7 +135,8 @@ async fn open<E: Engine>(
     // Snapshots are frequent, so that tablets with locks and decisions are restored from them.
     let config = NodeConfig::default()
         .snapshot_every_entries(40)
-        .keep_bytes(1 << 10);
+        .keep_bytes(1 << 10)
+        .compare_interval_min(Duration::from_secs(3));
     let host = fault_state
         .start_host::<E, _>(boot, config, |storage| storage)
         .await?;

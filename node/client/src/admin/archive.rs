@@ -1,5 +1,7 @@
 //! The admin client's side of an archiver's calls.
 
+use std::sync::Arc;
+
 use futures::future::join_all;
 use quorate_consensus_api::{ClusterId, Error, Index, Wire};
 use quorate_node::internal::{ArchiveProgress, ArchiveReport, ArchiveSource, ArchiveTail};
@@ -11,6 +13,8 @@ use crate::client::remote::Remote;
 use crate::client::tracker::Tracker;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::archive::Supply;
+use crate::protocol::schema::ClientSchema;
+use crate::protocol::wire::Call;
 
 impl AdminClient {
     /// Ends the monitoring of the cluster's archives, and with it the problem
@@ -68,6 +72,15 @@ impl MemberClient {
 
     fn remote(&self) -> &Remote {
         &self.admin.members[0].1
+    }
+
+    /// Checks the types of a program against those of the member. A member that does not respond
+    /// passes.
+    pub(crate) async fn check_schema(&self, schema: &Arc<ClientSchema>) -> Result<(), Error> {
+        let call = Call::Admin(AdminCall::Status);
+        let checking = self.remote().call_checked(&call, Some(schema));
+        let checked = timeout(READ_TIMEOUT, checking).await;
+        checked.map_or(Ok(()), |reply| reply.map(drop))
     }
 
     /// Returns the member's entries after `tail`, or only its state. Has no timeout.

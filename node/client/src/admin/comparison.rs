@@ -27,7 +27,7 @@ impl AdminClient {
     ///
     /// A state in memory is described by its [`digest`](quorate_consensus_api::StateMachine::digest), or
     /// else by its [canonical snapshot](quorate_consensus_api::Snapshot::write_canonical). A state on disk
-    /// needs [`digest_view`](quorate_node::DiskStateMachine::digest_view).
+    /// is described by [`digest_view`](quorate_node::DiskStateMachine::digest_view).
     ///
     /// # Errors
     /// The errors of [`noop_write`](Self::noop_write), which marks the position.
@@ -56,6 +56,29 @@ impl AdminClient {
             .map(|(address, _)| address.as_str())
             .zip(digests)
             .collect())
+    }
+
+    /// Makes the cluster compare its replicas now, and act on the result. Returns once that
+    /// comparison has begun.
+    ///
+    /// # Errors
+    /// The errors of [`noop_write`](Self::noop_write).
+    pub async fn begin_comparison(&self) -> Result<(), Error> {
+        self.change(AdminCall::BeginComparison).await
+    }
+
+    /// Declares the state of the client's only member to be right. See
+    /// [`Node::trust_state`](quorate_node::Node::trust_state).
+    ///
+    /// # Errors
+    /// The errors of that method; [`Error::Refused`] if this client has several addresses, or may
+    /// not administer.
+    pub async fn trust_state(&self) -> Result<bool, Error> {
+        if self.members.len() != 1 {
+            let reason = "give the client only the address of the node that is right".to_owned();
+            return Err(Error::Refused { reason });
+        }
+        Ok(self.send_call(AdminCall::TrustState).await?.first() == Some(&1))
     }
 }
 

@@ -1,11 +1,15 @@
 //! [`EntryReader`]: reads the committed entries of a running member, as an archiver does, but
 //! reports to no member.
 
-use quorate_consensus_api::{ClusterId, Entry, Index, LogTime};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use quorate_consensus_api::{ClusterId, Entry, Error, Index, LogTime};
 use quorate_node::internal::ArchiveTail;
 
 use crate::admin::AdminClient;
 use crate::archive::members::{Batch, Member, Miss};
+use crate::protocol::schema::ClientSchema;
 
 /// The step of the archiver's growing timeout that each read gets, because no read is repeated.
 const TIMEOUT_STEP: u32 = 2;
@@ -28,6 +32,19 @@ impl EntryReader {
             members: given.into_iter().map(Member::new).collect(),
             cluster: None,
         }
+    }
+
+    /// Checks the types of a program that decodes the entries against those of each member.
+    pub async fn check_schema(&self, schema: ClientSchema) -> Result<(), String> {
+        let schema = Arc::new(schema);
+        let checks = self
+            .members
+            .iter()
+            .map(|it| it.client.check_schema(&schema));
+        // A member that does not respond supplies no entries either.
+        let mut errors = join_all(checks).await.into_iter().filter_map(Result::err);
+        let refusal = errors.find(|error| matches!(error, Error::Refused { .. }));
+        refusal.map_or(Ok(()), |error| Err(error.to_string()))
     }
 
     /// Returns the member's oldest entry, and its last applied entry.

@@ -373,7 +373,7 @@ impl Remote {
     }
 
     /// Sends a call, unless the member's types conflict with `schema`.
-    async fn call_checked(
+    pub(crate) async fn call_checked(
         &self,
         call: &Call,
         schema: Option<&Arc<ClientSchema>>,

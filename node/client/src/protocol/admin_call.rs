@@ -81,6 +81,10 @@ pub(crate) enum AdminCall {
     },
     /// Ends the monitoring of the archives.
     ForgetArchives,
+    /// Begins a round of the continuous comparison.
+    BeginComparison,
+    /// Declares the member's state to be right. The reply is a Boolean: whether replicas differed.
+    TrustState,
 }
 
 impl AdminCall {
@@ -150,6 +154,8 @@ wire!(enum AdminCall {
     21 + NoNode => ReadEntries { tail },
     22 + NoNode => ReportArchive { cluster, report, progress as Progress },
     23 + NoNode => ForgetArchives {},
+    24 + NoNode => BeginComparison {},
+    25 + NoNode => TrustState {},
 } put(out) {
     Self::Status => {
         NoNode::put(&(), out);

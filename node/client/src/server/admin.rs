@@ -109,6 +109,8 @@ pub(crate) async fn execute_admin_call(
         } => {
             return archive::record_report(node, cluster, report, progress);
         }
+        AdminCall::BeginComparison => node.begin_comparison().await,
+        AdminCall::TrustState => return Ok(vec![node.trust_state().await?.into()].into()),
         AdminCall::ForgetArchives => node.forget_archives().await,
         // The byte is a Boolean. Only a `RestoreListener` waits for a backup.
         AdminCall::AwaitsBackup => return Ok(Bytes::from_static(&[0])),

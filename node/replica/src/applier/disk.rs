@@ -7,7 +7,8 @@
 //! ```text
 //!  key 1    progress: u8 format, u64 index, generation, u64 log time, version, optional cluster ID, u32 number of journal records,
 //!           u32 length and membership, timers and labels, position after the last command, late entries,
-//!           from the level of idempotency keys on: the ranges of their queues; in a restored cluster: the restore point
+//!           from the level of idempotency keys on: the ranges of their queues; the record of comparisons, if any;
+//!           in a restored cluster: the restore point
 //!  key 2    base: the session table as in a snapshot, then the skipped commands
 //!  key 3..  journal: for each later transaction with session requests, u32 length and the changes, then the skipped commands
 //!  key 2^30..  the pages of the idempotency keys and of their responses
@@ -36,6 +37,7 @@ use crate::applier::sessions::{Limits, Sessions};
 use crate::applier::snapshot_extension::Extension;
 use crate::applier::{AnyApplier, OpenTransaction, catch_panic};
 use crate::cluster_version::ClusterVersion;
+use crate::comparison::record::Record;
 use crate::format::agreement::Agreement;
 use crate::format::reserved_sessions::has_marker;
 use crate::format::snapshot_header::SnapshotHeader;
@@ -279,6 +281,7 @@ impl AnyApplier {
         {
             disk.stored_keys.encode(&mut out);
         }
+        self.compared.encode(&mut out);
         if let Some(point) = &self.restore_point {
             point.put(&mut out);
         }
@@ -316,6 +319,7 @@ impl AnyApplier {
                 StoredKeys::decode(&mut progress).ok_or_else(|| damaged(PROGRESS_KEY))?;
             self.keys.load(&disk.stored_keys, record, damaged)?;
         }
+        self.compared = Record::decode(&mut progress);
         self.restore_point = RestorePoint::decode(&mut progress);
         let mut base = record(BASE_KEY)?;
         disk.base_bytes = Some(base.len());

@@ -80,12 +80,14 @@ impl AnyApplier {
     /// Makes the next snapshot the first snapshot of the cluster on its new engine.
     pub fn continue_cluster(&mut self, continuation: &ClusterContinuation) {
         self.origin = SharedOrigin::new(continuation.origin().into());
+        self.record_mut().leave_cluster();
     }
 
     /// Clears the cluster ID, also in a persistent state machine, before the state seeds a new
     /// cluster.
     pub fn leave_cluster(&mut self) -> Result<(), Failure> {
         self.origin = SharedOrigin::default();
+        self.record_mut().leave_cluster();
         if self.disk.is_some() {
             self.generation = Generation::ZERO;
             return self.rewrite_records();
@@ -149,6 +151,7 @@ impl AnyApplier {
         put_commands_end(self.commands_end, &mut extension);
         self.late.encode(&mut extension);
         put_schema(&self.schema, &mut extension);
+        self.compared.encode(&mut extension);
         if let Some(point) = &self.restore_point {
             point.put(&mut extension);
         }

@@ -9,13 +9,14 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use quorate_consensus_api::internal::Cancellation;
+use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::internal::database::{Database, DigestFn, ExportFn, LastError, Records};
+use quorate_consensus_api::internal::{Cancellation, Canonical};
 use quorate_consensus_api::{
     ClusterId, Failure, Index, LogTime, Member, Payload, Snapshot, StateMachine,
 };
 
+use crate::applier::comparison::EncodeResponse;
 use crate::applier::executor::{Executor, InTransaction};
 use crate::applier::verification::Proofread;
 use crate::service_schema::ServiceSchema;
@@ -53,6 +54,9 @@ pub trait AnyMachine: Any + Executor + Send {
 
     /// Returns the function [`StateMachine::proofread`].
     fn proofreader(&self) -> Proofread;
+
+    /// Returns the function that encodes a response.
+    fn response_encoder(&self) -> EncodeResponse;
 
     /// Returns the schema of this program, with the format of its state at `version`.
     fn schema_at(&self, version: u32) -> ServiceSchema;
@@ -114,6 +118,14 @@ impl<S: StateMachine> AnyMachine for S {
         S::proofread
     }
 
+    fn response_encoder(&self) -> EncodeResponse {
+        |response| {
+            let mut bytes = BytesMut::new();
+            response.peek::<S::Response>()?.encode(&mut bytes).ok()?;
+            Some(bytes.freeze())
+        }
+    }
+
     fn schema_at(&self, version: u32) -> ServiceSchema {
         ServiceSchema::of::<S>(version)
     }
@@ -144,6 +156,8 @@ trait BoxedSnapshot: Send {
     fn write_boxed(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
 
     fn write_boxed_canonical(self: Box<Self>, out: &mut dyn Write) -> io::Result<()>;
+
+    fn write_boxed_compared(self: Box<Self>, out: &mut dyn Write) -> io::Result<Canonical>;
 }
 
 impl<T: Snapshot> BoxedSnapshot for T {
@@ -154,6 +168,10 @@ impl<T: Snapshot> BoxedSnapshot for T {
     fn write_boxed_canonical(self: Box<Self>, out: &mut dyn Write) -> io::Result<()> {
         (*self).write_canonical(out)
     }
+
+    fn write_boxed_compared(self: Box<Self>, out: &mut dyn Write) -> io::Result<Canonical> {
+        (*self).write_compared(out)
+    }
 }
 
 impl Snapshot for AnySnapshot {
@@ -163,6 +181,10 @@ impl Snapshot for AnySnapshot {
 
     fn write_canonical(self, out: &mut dyn Write) -> io::Result<()> {
         self.0.write_boxed_canonical(out)
+    }
+
+    fn write_compared(self, out: &mut dyn Write) -> io::Result<Canonical> {
+        self.0.write_boxed_compared(out)
     }
 }
 

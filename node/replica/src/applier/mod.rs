@@ -4,7 +4,6 @@ pub(crate) mod command_gap;
 pub(crate) mod comparison;
 pub(crate) mod control;
 pub(crate) mod disk;
-pub(crate) mod divergence;
 mod executor;
 mod failure;
 pub(crate) mod identity;
@@ -15,7 +14,7 @@ pub(crate) mod machine;
 pub(crate) mod point_in_time;
 mod responses;
 mod restore_point;
-mod schema;
+pub(crate) mod schema;
 pub(crate) mod sessions;
 pub(crate) mod skipped;
 mod snapshot_extension;
@@ -41,7 +40,6 @@ use crate::applier::command_gap::CommandGap;
 use crate::applier::comparison::Comparison;
 use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
-use crate::applier::divergence::DivergenceDetector;
 use crate::applier::executor::Executor;
 use crate::applier::keys::{KeyLimits, Keys};
 use crate::applier::late_entries::{LateEntries, LateRange};
@@ -55,6 +53,7 @@ use crate::applier::trace::Trace;
 pub use crate::applier::typed::Applier;
 use crate::applier::verification::Verifier;
 use crate::cluster_version::ClusterVersion;
+use crate::comparison::record::{Participant, Record};
 use crate::control_entry::Announcement;
 use crate::format::agreement::Agreement;
 use crate::format::request_header::RequestHeader;
@@ -95,7 +94,11 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     have_members_changed: bool,
     /// Set for a state on disk.
     disk: Option<Box<DiskState>>,
-    divergence: DivergenceDetector,
+    /// What the log says about the continuous comparison of replicas.
+    compared: Record,
+    /// Whether `compared` may have changed since the last report.
+    has_record_changed: bool,
+    participant: Participant,
     /// The comparisons of replicas that wait for their entry.
     comparisons: Vec<Comparison>,
     /// The agreed cluster version as of the last applied entry.
@@ -160,7 +163,9 @@ impl<S: StateMachine> AnyApplier<S> {
             schema: Bytes::new(),
             supported_version: ClusterVersion::with_machine(machine.machine_version()),
             machine,
-            divergence: DivergenceDetector::new(0),
+            compared: Record::default(),
+            has_record_changed: false,
+            participant: None,
             comparisons: Vec::new(),
             applied: Index::ZERO,
             generation: Generation::ZERO,
@@ -187,11 +192,6 @@ impl<S: StateMachine> AnyApplier<S> {
 }
 
 impl AnyApplier {
-    /// Enables a comparison of state digests every `entries` entries. Zero disables it.
-    pub fn compare_every(&mut self, entries: u64) {
-        self.divergence = DivergenceDetector::new(entries);
-    }
-
     /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state,
     /// the applied index moves to the snapshot of that state.
     pub fn bootstrapped(&mut self, members: Membership) -> Result<(), Failure> {
@@ -207,12 +207,6 @@ impl AnyApplier {
         self.membership = members;
         self.have_members_changed = true;
         Ok(())
-    }
-
-    /// Takes the state digest that is due to be proposed, with the index of the entry that it
-    /// follows.
-    pub fn take_digest(&mut self) -> Option<(Index, u64)> {
-        self.divergence.take_own()
     }
 
     /// Returns the state machine.
@@ -334,6 +328,8 @@ impl AnyApplier {
             EntryKind::Membership => {
                 self.membership =
                     Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
+                self.compared.retain_members(&self.membership);
+                self.has_record_changed = true;
                 self.pass_members(at, transaction)
                     .map_err(|failure| self.fail_at(at, &failure.0))?;
             }
@@ -342,16 +338,10 @@ impl AnyApplier {
                 self.trace_commands(entry, transaction)?;
             }
             EntryKind::Commands => self.apply_commands(entry, transaction, replies)?,
-            EntryKind::Digest => self.divergence.record_report(entry, &self.membership)?,
-            EntryKind::Noop => {}
+            EntryKind::Noop | EntryKind::Digest => {}
         }
         self.applied = entry.index;
         self.generation = entry.generation;
-        if self.divergence.is_due(entry.index) && !self.is_ahead() {
-            let machine = &self.machine;
-            let digest = catch_panic(|| Ok(machine.digest()))?;
-            self.divergence.record_own(entry.index, digest);
-        }
         Ok(())
     }
 
@@ -363,6 +353,7 @@ impl AnyApplier {
             version,
             cluster_id,
             schema,
+            is_cluster_new,
         }: Agreement,
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<(), Failure> {
@@ -370,6 +361,9 @@ impl AnyApplier {
         self.check_supported(version, &recorded_in)?;
         self.adopt_schema(&schema, &recorded_in)?;
         self.version = self.version.highest(version);
+        if is_cluster_new {
+            self.record_mut().begin_equal();
+        }
         if let Some(id) = cluster_id {
             self.origin.get_or_init(|| Origin { id, initial: None });
         }
@@ -571,6 +565,7 @@ impl AnyApplier {
                     self.apply_announcement(at, entry.proposal.node, announcement, transaction)?;
                 }
             }
+            InternalRequest::Comparison => self.apply_comparison(at, entry.proposal.node, payload),
             InternalRequest::TimeTick | InternalRequest::NoopWrite => {}
         }
         // The close removes the expired sessions, which all releases must do at the same entry.
@@ -721,6 +716,7 @@ impl AnyApplier {
             skipped,
             commands_end,
             late,
+            compared,
             restore_point,
             schema: _,
         } = Extension::decode(header, mark.index)?;
@@ -729,7 +725,9 @@ impl AnyApplier {
         self.commands_end = commands_end;
         self.late = late;
         self.restore_point = restore_point;
+        *self.record_mut() = compared;
         if mark.generation == Generation::ZERO {
+            self.compared.leave_cluster();
             // The members of a new cluster announce their own labels.
             if !header.is_first_of_cluster(mark.index) {
                 self.control.labels.clear();

@@ -2,10 +2,12 @@
 //! an entry or a snapshot, before it reads the data that follows.
 
 use bytes::Bytes;
-use quorate_consensus_api::{Entry, Failure};
+use quorate_consensus_api::{Entry, Failure, Incompatibility, Index, TypeSchema};
 
+use crate::applier::snapshot_extension::Extension;
 use crate::applier::{AnyApplier, catch_panic};
 use crate::format::agreement::Agreement;
+use crate::format::snapshot_header::SnapshotHeader;
 use crate::service_schema::ServiceSchema;
 
 impl AnyApplier {
@@ -78,5 +80,44 @@ impl AnyApplier {
         let own = catch_panic(|| Ok(self.machine.schema_at(agreed.version)))?;
         own.check(runs, agreed, recorded_in)
             .map_err(|cause| self.refuse(cause))
+    }
+}
+
+/// Checks a program that only decodes the commands of a log against the schemas in that log.
+#[derive(Debug)]
+pub struct CommandCheck {
+    own: TypeSchema,
+    latest: Option<ServiceSchema>,
+}
+
+impl CommandCheck {
+    /// Returns the check of a program whose commands have the schema `own`.
+    pub const fn new(own: TypeSchema) -> Self {
+        Self { own, latest: None }
+    }
+
+    /// Checks the program against the schema in the header of a snapshot.
+    pub fn check_header(&mut self, header: &SnapshotHeader) -> Result<(), Incompatibility> {
+        let extension = Extension::decode(header, Index::ZERO);
+        extension.map_or(Ok(()), |it| self.check(&it.schema, "the snapshot"))
+    }
+
+    /// Checks the program against the schema in `entry`, if it has one.
+    pub fn check_entry(&mut self, entry: &Entry) -> Result<(), Incompatibility> {
+        Agreement::in_entry(entry).map_or(Ok(()), |it| {
+            self.check(&it.schema, &format!("entry {}", entry.index))
+        })
+    }
+
+    /// Ignores a schema that conflicts with the latest schema, as an applier does.
+    fn check(&mut self, encoded: &Bytes, recorded_in: &str) -> Result<(), Incompatibility> {
+        let latest = self.latest.as_ref();
+        match ServiceSchema::decode(encoded) {
+            Some(schema) if latest.is_none_or(|latest| schema.may_replace(latest)) => self
+                .latest
+                .insert(schema)
+                .check_commands(&self.own, recorded_in),
+            _ => Ok(()),
+        }
     }
 }

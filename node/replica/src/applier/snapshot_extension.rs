@@ -9,6 +9,7 @@ use crate::applier::control::ControlState;
 use crate::applier::late_entries::LateEntries;
 use crate::applier::restore_point::RestorePoint;
 use crate::applier::skipped::Skipped;
+use crate::comparison::record::Record;
 use crate::format::snapshot_header::SnapshotHeader;
 
 /// Precedes the agreed schema. No restore point begins with these bytes.
@@ -22,6 +23,7 @@ pub(crate) struct Extension {
     pub(crate) late: LateEntries,
     /// The encoded schema that the members have agreed on, or no bytes.
     pub(crate) schema: Bytes,
+    pub(crate) compared: Record,
     pub(crate) restore_point: Option<Box<RestorePoint>>,
 }
 
@@ -43,6 +45,7 @@ impl Extension {
             commands_end: get_commands_end(&mut from, index),
             late: LateEntries::decode(&mut from, index, header.time),
             schema: take_schema(&mut from),
+            compared: Record::decode(&mut from),
             restore_point: RestorePoint::decode(&mut from),
         })
     }

@@ -141,6 +141,7 @@ impl AnyApplier {
             version,
             cluster_id: None,
             schema: Bytes::new(),
+            is_cluster_new: false,
         };
         self.in_transaction(version, |applier, transaction| {
             applier.apply_agreement(at, agreement, transaction)

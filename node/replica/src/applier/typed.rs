@@ -25,14 +25,6 @@ impl<S: StateMachine> Applier<S> {
         Self(AnyApplier::new(machine, members))
     }
 
-    /// Enables a comparison of state digests with the other replicas every `entries` entries. 0
-    /// disables it.
-    #[must_use]
-    pub fn comparing_every(mut self, entries: u64) -> Self {
-        self.erased_mut().compare_every(entries);
-        self
-    }
-
     /// Records the initial members of a bootstrapped cluster. If the cluster has an initial state,
     /// the applied index moves to the snapshot of that state.
     ///
@@ -40,12 +32,6 @@ impl<S: StateMachine> Applier<S> {
     /// [`Failure`] if the state is restored, and its state machine fails or panics.
     pub fn bootstrapped(&mut self, members: Membership) -> Result<(), Failure> {
         self.erased_mut().bootstrapped(members)
-    }
-
-    /// Takes the state digest that is due to be proposed, with the index of the entry that it
-    /// follows.
-    pub fn take_digest(&mut self) -> Option<(Index, u64)> {
-        self.erased_mut().take_digest()
     }
 
     /// Returns the state machine.

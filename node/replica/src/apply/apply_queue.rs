@@ -250,10 +250,13 @@ impl ApplyQueue {
         self.restoring = self.restoring.filter(|upto| *upto > index);
     }
 
-    /// Dispatches nothing until a snapshot at `least` or later is restored, because the state
-    /// machine lacks the state of the newest snapshot.
-    pub(crate) const fn await_restore(&mut self, least: Index) {
+    /// Records that the state machine lacks the state of the newest snapshot.
+    pub(crate) const fn forget_applied(&mut self) {
         self.applied = Index::ZERO;
+    }
+
+    /// Dispatches nothing until a snapshot at `least` or later is restored.
+    pub(crate) const fn await_restore(&mut self, least: Index) {
         self.restoring = Some(least);
     }
 

@@ -35,6 +35,8 @@ pub(crate) struct Context {
     pub(crate) config: Arc<NodeConfig>,
     /// Whether the replica does background work, or is quiescent.
     pub(crate) activity: Activity,
+    /// Whether the comparisons of replicas let this replica respond from its state.
+    pub(crate) serving: Serving,
     /// Whether the replica belongs to a host, in a group other than 0.
     pub(crate) is_hosted: bool,
     /// The time at which the driver enabled health checks.
@@ -75,6 +77,16 @@ pub enum Activity {
     Quiescent,
 }
 
+/// Whether a replica responds from its state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Serving {
+    Yes,
+    /// The state has differed from that of other replicas, which serve in its place.
+    Withdrawn,
+    /// No majority of the replicas agrees, so none of them serves.
+    Disputed,
+}
+
 /// Size in bytes of each allocation for frame heads.
 const HEADS_BYTES: usize = 4 << 10;
 /// Size in bytes of a typical frame head.
@@ -107,6 +119,7 @@ impl Context {
             origin,
             config,
             activity: Activity::Awake,
+            serving: Serving::Yes,
             is_hosted: false,
             health_enabled_at: None,
             capabilities,
@@ -224,6 +237,13 @@ impl Context {
             frame,
             forwards,
             uses_large_path: false,
+        }
+    }
+
+    /// Logs each of `warnings` like [`warn`](Self::warn).
+    pub(crate) fn warn_of_all(&mut self, warnings: Vec<String>) {
+        for warning in warnings {
+            self.warn(warning);
         }
     }
 

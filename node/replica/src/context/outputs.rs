@@ -7,6 +7,9 @@ use quorate_consensus_api::{
     Batch, Entry, Error, Frame, Index, Lane, Membership, NodeId, SnapshotMark, StoreId, WriteSeq,
 };
 
+/// The ticket of a request that the node makes itself. No caller waits for the outcome.
+pub(crate) const NO_CALLER: u64 = 0;
+
 /// The work that a replica requests. The driver drains it after every
 /// [`advance`](crate::Replica::advance), and the buffers are reused.
 ///

@@ -8,12 +8,13 @@
 //!  u8        4, in place of the kind of a `SessionOp`
 //!  u32, u32  the version
 //!  16 bytes  the cluster ID, if the version has cluster IDs
+//!  4 bytes   `NEW_CLUSTER`, only in the first agreement after a bootstrap
 //!  the rest  the agreed schema, if any; only after a cluster ID
 //! ```
 //!
 //! A `Sessions` entry otherwise holds client commands, each prefixed with a `SessionOp`.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quorate_consensus_api::{ClusterId, Entry, EntryKind, Wire};
 
 use crate::cluster_version::ClusterVersion;
@@ -22,6 +23,8 @@ use crate::cluster_version::ClusterVersion;
 const KIND: u8 = 4;
 /// The offset of [`KIND`] in the entry's body.
 const KIND_AT: usize = size_of::<u32>();
+/// Marks the agreement of a new cluster. A schema begins with its version, which is never as high.
+const NEW_CLUSTER: &[u8; 4] = b"\xff\xff\xff\xff";
 
 /// The content of an entry that agrees on a cluster version.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -32,9 +35,21 @@ pub(crate) struct Agreement {
     /// The encoded schema of the program that all members run, or no bytes. Release 0.1.3 ignores
     /// it.
     pub(crate) schema: Bytes,
+    /// Whether the proposer has bootstrapped the cluster, which so has no data of release 0.1.3.
+    pub(crate) is_cluster_new: bool,
 }
 
 impl Agreement {
+    /// Returns the agreement on `version`, without a schema.
+    pub(crate) fn new(version: ClusterVersion, id: ClusterId) -> Self {
+        Self {
+            version,
+            cluster_id: version.has_cluster_ids().then_some(id),
+            schema: Bytes::new(),
+            is_cluster_new: false,
+        }
+    }
+
     /// Returns the body of the `Sessions` entry.
     pub(crate) fn entry_body(self) -> Bytes {
         let mut command = BytesMut::new();
@@ -42,6 +57,9 @@ impl Agreement {
         self.version.put(&mut command);
         if let Some(id) = self.cluster_id {
             id.put(&mut command);
+            if self.is_cluster_new {
+                command.extend_from_slice(NEW_CLUSTER);
+            }
             command.extend_from_slice(&self.schema);
         }
         let mut body = BytesMut::new();
@@ -58,7 +76,12 @@ impl Agreement {
         let mut fields = entry.body.slice(KIND_AT + 1..);
         let version = ClusterVersion::take(&mut fields).ok()?;
         let cluster_id = ClusterId::take(&mut fields).ok();
+        let is_cluster_new = cluster_id.is_some() && fields.starts_with(NEW_CLUSTER);
+        if is_cluster_new {
+            fields.advance(NEW_CLUSTER.len());
+        }
         Some(Self {
+            is_cluster_new,
             version,
             cluster_id,
             schema: cluster_id.map_or_default(|_| fields),
@@ -75,17 +98,7 @@ impl ClusterVersion {
     /// Returns the body of the `Sessions` entry that agrees on this version. A cluster without an
     /// ID adopts the `id` in its first agreement entry.
     pub(crate) fn agreement(self, id: ClusterId) -> Bytes {
-        self.agreement_with_schema(id, Bytes::new())
-    }
-
-    /// Returns the body of an [`agreement`](Self::agreement) that includes the encoded `schema`.
-    pub(crate) fn agreement_with_schema(self, id: ClusterId, schema: Bytes) -> Bytes {
-        Agreement {
-            version: self,
-            cluster_id: self.has_cluster_ids().then_some(id),
-            schema,
-        }
-        .entry_body()
+        Agreement::new(self, id).entry_body()
     }
 }
 
@@ -129,6 +142,7 @@ mod tests {
                     version,
                     cluster_id,
                     schema: Bytes::new(),
+                    is_cluster_new: false,
                 })
             );
         }
@@ -136,13 +150,22 @@ mod tests {
 
     #[test]
     fn schema_follows_cluster_id() {
-        let body = version(1, 7).agreement_with_schema(ID, hex("abcd"));
-        let digits = "1b000000 04 01000000 07000000 03030303030303030303030303030303 abcd";
-        assert_eq!(body, hex(digits));
-        assert_eq!(
-            Agreement::in_entry(&entry(body)).unwrap().schema,
-            hex("abcd")
-        );
+        let id = "03030303030303030303030303030303";
+        for (is_cluster_new, digits) in [
+            (false, format!("1b000000 04 01000000 07000000 {id} abcd")),
+            (
+                true,
+                format!("1f000000 04 01000000 07000000 {id} ffffffff abcd"),
+            ),
+        ] {
+            let agreement = Agreement {
+                schema: hex("abcd"),
+                is_cluster_new,
+                ..Agreement::new(version(1, 7), ID)
+            };
+            assert_eq!(agreement.clone().entry_body(), hex(&digits));
+            assert_eq!(Agreement::in_entry(&entry(hex(&digits))), Some(agreement));
+        }
     }
 
     #[test]

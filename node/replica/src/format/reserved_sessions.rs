@@ -8,6 +8,7 @@
 //!  timer         command of session 0.1, with `seen` as `sequence` and `due` as `acknowledged`
 //!  announcement  close of session 0.2
 //!  no-op write   close of session 0.3; in a comparison of replicas, its padding is the marker
+//!  comparison    close of session 0.4; its payload is a step of the continuous comparison
 //! ```
 //!
 //! A session ID is written as `index.offset`.
@@ -35,6 +36,11 @@ pub const NOOP_SESSION: SessionId = SessionId {
     index: Index::ZERO,
     offset: 3,
 };
+/// The reserved session of the continuous comparison.
+const COMPARISON_SESSION: SessionId = SessionId {
+    index: Index::ZERO,
+    offset: 4,
+};
 
 /// The header of a command in a `Sessions` entry that belongs to no client session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +58,8 @@ pub enum InternalRequest {
     Announcement,
     /// Changes nothing. The payload is padding.
     NoopWrite,
+    /// Compares the replicas. The payload is a `Step`.
+    Comparison,
 }
 
 impl InternalRequest {
@@ -64,7 +72,9 @@ impl InternalRequest {
                 sequence: seen.0,
                 acknowledged: due.0,
             },
-            Self::TimeTick | Self::Announcement | Self::NoopWrite => SessionOp::Close { session },
+            Self::TimeTick | Self::Announcement | Self::NoopWrite | Self::Comparison => {
+                SessionOp::Close { session }
+            }
         }
     }
 
@@ -89,6 +99,9 @@ impl InternalRequest {
             SessionOp::Close {
                 session: NOOP_SESSION,
             } => Some(Self::NoopWrite),
+            SessionOp::Close {
+                session: COMPARISON_SESSION,
+            } => Some(Self::Comparison),
             _ => None,
         }
     }
@@ -101,6 +114,7 @@ impl InternalRequest {
             Self::Timer { .. } => TIMER_SESSION,
             Self::Announcement => LABELS_SESSION,
             Self::NoopWrite => NOOP_SESSION,
+            Self::Comparison => COMPARISON_SESSION,
         }
     }
 
@@ -110,6 +124,17 @@ impl InternalRequest {
         let mut body = BytesMut::new();
         Commands::push_in_session(&mut body, &self.encode(), payload).ok()?;
         Some(body.freeze())
+    }
+
+    /// Returns the payload of this request, if `entry` holds only this request.
+    #[inline]
+    pub(crate) fn payload_in(self, entry: &Entry) -> Option<Bytes> {
+        if entry.kind != EntryKind::Sessions || entry.count != 1 {
+            return None;
+        }
+        let mut command = entry.commands().next()?.ok()?;
+        let request = Self::decode(SessionOp::decode(&mut command).ok()?);
+        (request == Some(self)).then_some(command)
     }
 }
 
@@ -123,12 +148,7 @@ pub(crate) fn time_tick(payload: &[u8]) -> Bytes {
 
 /// Returns the payload of `entry`, if that is a [time tick](time_tick).
 pub(crate) fn time_tick_payload(entry: &Entry) -> Option<Bytes> {
-    if entry.kind != EntryKind::Sessions || entry.count != 1 {
-        return None;
-    }
-    let mut command = entry.commands().next()?.ok()?;
-    let request = InternalRequest::decode(SessionOp::decode(&mut command).ok()?);
-    (request == Some(InternalRequest::TimeTick)).then_some(command)
+    InternalRequest::TimeTick.payload_in(entry)
 }
 
 /// Returns whether `entry` holds the marker of a comparison of replicas.
@@ -167,6 +187,7 @@ mod tests {
             timer,
             InternalRequest::Announcement,
             InternalRequest::NoopWrite,
+            InternalRequest::Comparison,
         ];
         for (offset, request) in (0..).zip(requests) {
             assert_eq!(

@@ -6,7 +6,7 @@
 //!  8  u64  log time
 //! 16  u32  length, then the agreed version and the cluster's origin, if any; only in formats 3 and 4
 //!          after an origin: the state of timers and labels, the skipped commands, the position after the last command,
-//!          the late entries, the agreed schema, and the restore point, as far as the writer knew them
+//!          the late entries, the agreed schema, the record of comparisons, and the restore point, as far as the writer knew them
 //! ```
 
 use std::io::{self, Read, Write};

@@ -5,12 +5,13 @@ mod methods;
 pub use self::methods::{
     ClusterVersionInternals, HealthInternals, NodeConfigInternals, UpgradeInternals,
 };
-pub use crate::applier::comparison::{Marker, OnView};
+pub use crate::applier::comparison::{Marker, OnView, ReplyDigester, StateView};
 pub use crate::applier::disk::REPLACE_NODE;
 pub use crate::applier::initial_snapshot::{initial_version, write_initial_snapshot};
 pub use crate::applier::keys::{KEY_RETENTION, KEYS_MAX};
 pub use crate::applier::late_entries::LateRange;
 pub use crate::applier::machine::{AnyDatabase, AnyMachine};
+pub use crate::applier::schema::CommandCheck;
 pub use crate::applier::skipped::Skipped;
 pub use crate::applier::statistics::{Removals, Statistics};
 pub use crate::applier::trace::Trace;
@@ -18,6 +19,10 @@ pub use crate::applier::verification::Admission;
 pub use crate::applier::{AnyApplier, catch_panic};
 pub use crate::apply::committed_entries::AppliedEntries;
 pub use crate::cluster_version::keys_not_agreed;
+pub use crate::comparison::record::Record as ComparisonRecord;
+pub use crate::comparison::step::{Answer, StateDigest, Step};
+pub use crate::comparison::trail::Outcome;
+pub use crate::comparison::{ComparisonBudget, ComparisonStatus, named_nodes};
 pub use crate::config::FRAME_OVERHEAD_BYTES;
 pub use crate::context::Activity;
 pub use crate::context::stored_origin::{

@@ -10,6 +10,7 @@ use quorate_mutation::mutated;
 
 use crate::context::{Activity, Context};
 use crate::format::admin_sequence::AdminSequence;
+use crate::format::agreement::Agreement;
 use crate::members::admin_requests::AdminRequests;
 use crate::members::admin_requests::leader_side::too_long;
 use crate::members::admin_requests::quorum_check::{MembershipRead, QuorumCheck, QuorumStatus};
@@ -93,7 +94,12 @@ impl<O: Clone> WatchedMembers<O> {
         if raised.is_some() || schema.is_some() {
             let version = raised.unwrap_or(versions.agreed);
             let id = Origin::proposed_id(&cx.identity);
-            let body = version.agreement_with_schema(id, schema.unwrap_or_default());
+            let agreement = Agreement {
+                schema: schema.unwrap_or_default(),
+                is_cluster_new: versions.is_cluster_new && raised.is_some(),
+                ..Agreement::new(version, id)
+            };
+            let body = agreement.entry_body();
             requests
                 .proposals
                 .push_internal(cx.now, InternalProposal::Agreement, body);

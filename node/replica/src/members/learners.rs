@@ -25,11 +25,12 @@ impl LearnerReports {
     /// Sends the applied index to `peer`, if this node is a learner and `peer` is its leader. Each
     /// report follows a message of the leader, so a lost report needs no timer, and a quiescent
     /// group sends no reports. Without a leader, any member may execute the promotion.
+    /// `progress` returns the index to report.
     #[cold]
     pub(crate) fn report<E: Engine>(
         &mut self,
         peer: NodeId,
-        applied: Index,
+        progress: impl FnOnce(&Membership, &mut Context) -> Index,
         engine: &mut E,
         cx: &mut Context,
     ) {
@@ -42,6 +43,7 @@ impl LearnerReports {
         if members.is_voter(me) || cx.origin.get().is_none() {
             return;
         }
+        let applied = progress(members, cx);
         if !changes_leaderless::<E>() {
             return cx.send(peer, PeerMessage::Applied(applied));
         }

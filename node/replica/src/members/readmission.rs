@@ -20,11 +20,9 @@
 use quorate_consensus_api::{Membership, NodeId, StoreId};
 
 use crate::context::Context;
+use crate::context::outputs::NO_CALLER;
 use crate::members::Members;
 use crate::message::admin_request::AdminRequest;
-
-/// The ticket of a request that the node makes itself. No caller waits for the outcome.
-const NO_CALLER: u64 = 0;
 
 impl<O> Members<O> {
     /// Handles a quarantined store's request to replace the damaged store `lost`.

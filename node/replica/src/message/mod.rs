@@ -3,7 +3,6 @@
 pub(crate) mod admin_request;
 pub(crate) mod attachment;
 pub(crate) mod description;
-pub(crate) mod digest;
 pub(crate) mod hello;
 pub(crate) mod impairment;
 pub(crate) mod peer_message;

@@ -131,6 +131,9 @@ pub(crate) enum PeerMessage<M> {
     /// The highest index of the large entries that the sender is sending, or 0 once there are none.
     /// Only the members of a leaderless engine send it.
     InTransit(Index),
+    /// The outcomes of the entries that the sender has applied, in the attachment. Only a member
+    /// with strict checks sends it.
+    Outcomes,
 }
 
 /// The ID of a [`PeerMessage::Probe`], or of a [`PeerMessage::DecodeQuery`].
@@ -194,7 +197,7 @@ impl<M: Message> PeerMessage<M> {
             | Self::Probe(_)
             | Self::DecodeQuery(_)
             | Self::DecodeAnswer(_) => Lane::Data,
-            Self::Chunk { .. } => Lane::Bulk,
+            Self::Chunk { .. } | Self::Outcomes => Lane::Bulk,
             Self::ForwardRefused { .. }
             | Self::AdminRequest { .. }
             | Self::AdminRequestEnded { .. }

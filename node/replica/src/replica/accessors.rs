@@ -422,12 +422,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.health.outbox_wait(now)
     }
 
-    /// Returns the conditions of the service's outbox and timers. They need no health check.
+    /// Returns the conditions of the service's outbox, timers and replicas. They need no health
+    /// check.
     pub fn service_conditions(&self, now: Time) -> Vec<Condition> {
         let outbox = self.health.outbox_condition(now, &self.cx);
         outbox
             .into_iter()
             .chain(self.scheduled.timer_loop(now, &self.cx))
+            .chain(
+                self.comparisons
+                    .iter()
+                    .flat_map(|it| it.conditions(&self.cx)),
+            )
             .collect()
     }
 

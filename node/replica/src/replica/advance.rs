@@ -8,8 +8,8 @@ use quorate_consensus_api::{Engine, Error, Event, Index, LogTime, NodeId, Snapsh
 use quorate_mutation::mutated;
 
 use crate::apply::committed_entries::NextEntry;
-use crate::context::Activity;
 use crate::context::outputs::ApplyWork;
+use crate::context::{Activity, Serving};
 use crate::format::agreement::Agreement;
 use crate::leadership::succession::RESTORING;
 use crate::members::leaderless::changes_leaderless;
@@ -82,6 +82,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if self.is_in_long_restore(now) {
             self.requests.proposals.fail_unproposed(&RESTORING);
+        }
+        if self.cx.serving != Serving::Yes {
+            self.stay_out_of_service();
+        }
+        if let Some(comparisons) = &mut self.comparisons
+            && now >= comparisons.deadline(&self.cx)
+        {
+            let proposals = &mut self.requests.proposals;
+            comparisons.propose(self.engine.membership(), proposals, &self.cx);
         }
         self.maintain_members(Self::check_removal);
         if self.requests.proposals.has_expired(now) {
@@ -240,9 +249,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.requests
             .mark_dispatched_before(self.apply.queue.next());
-        if self
-            .apply
-            .begin_snapshot_if_due(durable, &self.engine, &self.log, &self.cx)
+        if !self.comparisons.as_ref().is_some_and(|it| it.holds_copy())
+            && self
+                .apply
+                .begin_snapshot_if_due(durable, &self.engine, &self.log, &self.cx)
         {
             self.out.apply.push(ApplyWork::Snapshot);
         }
@@ -400,6 +410,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             } else {
                 self.scheduled
                     .deadline(&self.engine, &self.log_clock, &self.cx)
+            },
+            // A comparison of replicas begins, or this replica proposes its answer.
+            match &self.comparisons {
+                Some(comparisons) if !members.is_bootstrapping() => comparisons.deadline(&self.cx),
+                _ => Time::MAX,
             },
             if transfers.is_empty() {
                 Time::MAX

@@ -136,6 +136,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             apply: Apply::recover(&config, &summary, restored),
             requests: Requests::new(&identity, &config),
             scheduled: Scheduled::default(),
+            comparisons: None,
             placement: Placement::new(&config, E::CAPABILITIES.leadership_transfer),
             succession: Succession::default(),
             health: HealthChecks::default(),
@@ -166,9 +167,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             engine,
             effects,
         };
-        for warning in warnings {
-            replica.cx.warn(warning);
-        }
+        replica.cx.warn_of_all(warnings);
         replica.report_restored_state(snapshot, logged, restored);
         replica.store_origin();
         Ok(replica)

@@ -11,10 +11,11 @@ use quorate_consensus_api::{
 };
 
 use crate::cluster_version::ClusterVersion;
-use crate::context::Activity;
-use crate::context::outputs::{Chunk, Load, LoadPurpose};
+use crate::context::outputs::{Action, Chunk, Load, LoadPurpose};
+use crate::context::{Activity, Serving};
 use crate::control_entry::{Announcement, PendingTimer};
 use crate::format::request_header::RequestHeader;
+use crate::format::reserved_sessions::InternalRequest;
 use crate::health::Health;
 use crate::health::MemberReport;
 use crate::health::archives::{ArchiveProgress, ArchiveReport};
@@ -22,14 +23,16 @@ use crate::health::local::{add_findings, add_log_time};
 use crate::health::outbox::OutboxReport;
 use crate::health::space::disk_low;
 use crate::leadership::succession::RESTORING;
-use crate::message::digest;
 use crate::message::peer_message::PeerMessage;
 use crate::read_level::ReadLevel;
 use crate::replica::Buffers;
 use crate::replica::Replica;
-use crate::requests::proposals::InternalProposal;
 use crate::requests::queue::QueuedCommand;
 use crate::status::Status;
+
+/// The refusal of a snapshot or a backup.
+const DIVERGED: &str = "the state of this node differs from that of other replicas; use a node that \
+                        is right, as the status shows";
 
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Queues an encoded command for proposal.
@@ -73,6 +76,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         command: Bytes,
         ticket: P,
     ) {
+        if let Some(refusal) = self.refusal()
+            && op.and_then(InternalRequest::decode).is_none()
+        {
+            return self.out.failed.push((ticket, refusal));
+        }
         let command = match op {
             Some(op) => QueuedCommand::InSession(Box::new(RequestHeader::Session(op)), command),
             None => QueuedCommand::Command(command),
@@ -80,16 +88,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.requests
             .proposals
             .push_internal_command(now, command, ticket);
-    }
-
-    /// Proposes the digest of this replica's state after entry `index`, so that the other replicas
-    /// can compare it.
-    pub fn report_digest(&mut self, now: Time, index: Index, digest: u64) {
-        self.requests.proposals.push_internal(
-            now,
-            InternalProposal::Digest,
-            digest::encode(index, digest),
-        );
     }
 
     /// Queues a linearizable read.
@@ -215,6 +213,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// covers them. `ticket` is returned in
     /// [`Action::AnswerSnapshot`](crate::Action::AnswerSnapshot).
     pub fn take_snapshot(&mut self, ticket: u64) {
+        if self.cx.serving != Serving::Yes {
+            let reason = DIVERGED.to_owned();
+            let refusal = Action::AnswerSnapshot(ticket, Err(Error::Refused { reason }));
+            return self.cx.actions.push(refusal);
+        }
         let is_member =
             !self.members.is_bootstrapping() && !self.engine.membership().voters().is_empty();
         self.apply.take_snapshot(ticket, is_member, &mut self.cx);
@@ -254,6 +257,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the result of an [`Action::ReadChunk`](crate::Action::ReadChunk).
     pub fn chunk_read(&mut self, now: Time, to: NodeId, chunk: Result<Chunk, String>) {
         self.cx.now = now;
+        if self.cx.serving == Serving::Withdrawn {
+            // A copy of a wrong state could outvote the right state.
+            return self.end_transfer(to, None);
+        }
         if !self.transfers.send_chunk(
             to,
             chunk,

@@ -7,6 +7,7 @@
 
 mod accessors;
 mod advance;
+mod comparison;
 mod construction;
 mod effects;
 mod inputs;
@@ -18,6 +19,7 @@ pub use construction::ReplicaSetup;
 use quorate_consensus_api::{Effects, Engine, Entry, Sent, StopCause};
 
 use crate::apply::Apply;
+use crate::comparison::Comparisons;
 use crate::context::Context;
 use crate::context::outputs::Outputs;
 use crate::frame_limit::FrameLimit;
@@ -75,6 +77,8 @@ pub struct Replica<E: Engine, P, R> {
     apply: Apply,
     requests: Requests<P, R>,
     scheduled: Scheduled,
+    /// Set if the driver computes digests of the state.
+    comparisons: Option<Box<Comparisons>>,
     placement: Placement,
     /// Decides which voter may succeed the leader, and when a leader hands over.
     succession: Succession,

@@ -286,6 +286,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             M::Probe(id) => self.large_frames.probe_received(from, id, &self.log),
             M::ProbeAck(id) => probe_acknowledged(from, id, cx),
             M::InTransit(index) => self.large_frames.transit.record(from, index, engine, cx),
+            M::Outcomes => self.outcomes_received(from, body),
             M::StateChecksum => {} // never admitted
         }
     }
@@ -322,9 +323,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.buffers.entries = entries;
         }
         if self.learner_reports.is_due(self.cx.now) && E::CAPABILITIES.membership_change {
-            let applied = self.apply.queue.applied();
-            self.learner_reports
-                .report(from, applied, &mut self.engine, &mut self.cx);
+            self.report_as_learner(from);
         }
     }
 

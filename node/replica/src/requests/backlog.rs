@@ -24,8 +24,8 @@ pub(crate) enum InternalProposal {
     Agreement,
     /// A time tick, which advances log time.
     TimeTick,
-    /// The digest of this replica's state, for comparison.
-    Digest,
+    /// A step of a comparison of replicas.
+    Comparison,
 }
 
 /// A source of entries.
@@ -42,7 +42,7 @@ const ROUND: [Source; 7] = [
     Source::Proposal(InternalProposal::Labels),
     Source::Proposal(InternalProposal::Agreement),
     Source::Proposal(InternalProposal::TimeTick),
-    Source::Proposal(InternalProposal::Digest),
+    Source::Proposal(InternalProposal::Comparison),
     Source::InternalCommands,
     Source::ClientCommands,
 ];
@@ -111,11 +111,8 @@ impl<P> Backlog<P> {
         match source {
             Source::Proposal(proposal) => {
                 let (deadline, body) = self.proposals.remove(&proposal)?;
-                let (kind, count) = match proposal {
-                    InternalProposal::Digest => (EntryKind::Digest, 0),
-                    _ => (EntryKind::Sessions, 1),
-                };
-                Some(ProposalBatch::new(kind, count, body, Vec::new(), deadline))
+                let kind = EntryKind::Sessions;
+                Some(ProposalBatch::new(kind, 1, body, Vec::new(), deadline))
             }
             Source::InternalCommands => self.internal_commands.next(bytes_max),
             Source::ClientCommands => self.client_commands.next(bytes_max),
@@ -125,7 +122,7 @@ impl<P> Backlog<P> {
 
 #[cfg(test)]
 mod tests {
-    use super::InternalProposal::{Agreement, Digest, Labels, TimeTick, Timer};
+    use super::InternalProposal::{Agreement, Comparison, Labels, TimeTick, Timer};
     use super::*;
     use crate::requests::queue::QueuedCommand;
 
@@ -135,7 +132,7 @@ mod tests {
         let mut taken = Vec::new();
         // The deadline identifies the source of a batch.
         for _ in 0..21 {
-            for (number, kind) in (0..).zip([Timer, Labels, Agreement, TimeTick, Digest]) {
+            for (number, kind) in (0..).zip([Timer, Labels, Agreement, TimeTick, Comparison]) {
                 backlog.proposals.insert(kind, (Time(number), Bytes::new()));
             }
             for (number, queue) in (5..).zip(backlog.queues()) {

@@ -10,7 +10,6 @@ use crate::context::Context;
 use crate::context::retry_timer::RetryTimer;
 use crate::format::agreement::Agreement;
 use crate::format::request_header::RequestHeader;
-use crate::message::digest;
 use crate::message::peer_message::{ForwardRefusal, PeerMessage};
 
 /// The state of proposal forwarding, on both the sending and the receiving side.
@@ -94,7 +93,8 @@ pub(crate) fn is_valid_proposal(entry: &Entry) -> bool {
         _ => true,
     };
     if entry.kind == EntryKind::Digest {
-        return entry.count == 0 && digest::decode(entry.body.clone()).is_ok();
+        // A member of release 0.1.3 may propose it. It has no effect here.
+        return entry.count == 0;
     }
     if Agreement::in_entry(entry).is_some() {
         return entry.count == 1;

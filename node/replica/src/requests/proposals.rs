@@ -460,6 +460,13 @@ impl<P> Proposals<P> {
             .extend(retries.chain(queued).map(|ticket| (ticket, error.clone())));
     }
 
+    /// Fails the queued commands of clients.
+    pub(crate) fn fail_client_commands(&mut self, error: &Error) {
+        let queued = self.backlog.client_commands.take_all();
+        self.failed
+            .extend(queued.map(|ticket| (ticket, error.clone())));
+    }
+
     /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands
     /// in flight are not affected.
     pub(crate) fn refuse_where(&mut self, is_refused: impl Fn(&[u8]) -> bool, error: &Error) {

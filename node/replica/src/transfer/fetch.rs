@@ -1,5 +1,5 @@
 //! [`Fetch`]: gets the state from a peer, for a node that starts with a damaged snapshot, or with a
-//! database that does not fit its log.
+//! database that does not fit its log. It also replaces a state that has diverged.
 //!
 //! The log is intact, so the node keeps its votes and entries, and takes part in the consensus
 //! protocol as before. Only its state machine waits, as during a long restore. The node requests a
@@ -48,7 +48,13 @@ impl SnapshotTransfers {
     /// Makes the state machine wait for a peer's snapshot, because this node's state at `damaged`
     /// cannot be used.
     pub(crate) fn fetch_state(&mut self, damaged: Index, apply: &mut Apply) {
-        let least = damaged.max(apply.snapshot()).next();
+        apply.queue.forget_applied();
+        self.replace_state(damaged, apply);
+    }
+
+    /// Makes the state machine wait for a peer's snapshot of an entry after `last`.
+    pub(crate) fn replace_state(&mut self, last: Index, apply: &mut Apply) {
+        let least = last.max(apply.snapshot()).next();
         apply.queue.await_restore(least);
         self.fetch = Some(Box::new(Fetch {
             least,
@@ -74,7 +80,7 @@ impl SnapshotTransfers {
             return;
         };
         let cause = format!(
-            "it started with a damaged snapshot or with a database that does not fit its log, and serves no requests until another member \
+            "its state is damaged, has diverged or does not fit its log, so it serves no requests until another member \
              has sent it a snapshot of entry {} or later",
             fetch.least
         );

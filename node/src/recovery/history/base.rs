@@ -9,7 +9,7 @@ use quorate_consensus_api::{
     Failure, Index, LogSummary, LogTime, Membership, NodeId, SNAPSHOT_CHUNK_BYTES_MAX,
     SnapshotMark, SnapshotReader,
 };
-use quorate_replica::internal::{AnyApplier, StoredOrigin};
+use quorate_replica::internal::{AnyApplier, CommandCheck, SnapshotHeader, StoredOrigin};
 
 use crate::recovery::backup::BackupInfo;
 use crate::recovery::backup::signature::ServiceSignature;
@@ -79,6 +79,17 @@ impl Base {
         match &self.backup {
             Some(backup) => Ok(service.check_reads(&backup.service)?),
             None => Ok(()),
+        }
+    }
+
+    /// Passes the schema in the snapshot to `check`. A snapshot that cannot be read has no schema.
+    ///
+    /// # Errors
+    /// [`HistoryError`] if the commands of the program have another schema.
+    pub fn check_commands(self, check: &mut CommandCheck) -> Result<(), HistoryError> {
+        match SnapshotHeader::read_from(&mut self.into_bytes()) {
+            Ok(header) => Ok(check.check_header(&header).map_err(Failure::from)?),
+            Err(_) => Ok(()),
         }
     }
 

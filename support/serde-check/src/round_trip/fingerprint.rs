@@ -4,8 +4,9 @@
 //! The order within a sequence or map is ignored: a hash set has a different order after decoding,
 //! and no encoding reorders elements.
 //!
-//! A fingerprint only compares a value with its decoded copy, within one process. It is never
-//! stored or sent, so it may change, and a cheap 64-bit hash suffices.
+//! A fingerprint compares a value with its decoded copy. It also tells whether the states of two
+//! replicas differ only in the order of lists. Both use the same release, so the fingerprint may
+//! change with a release, and a cheap 64-bit hash suffices.
 //!
 //! The [`canonical`](crate::canonical) digest also hashes a value, but cannot serve here.
 //! It omits types, so it misses a value that decodes as another type with the same bytes. It also

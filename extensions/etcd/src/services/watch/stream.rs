@@ -8,18 +8,23 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
+use quorate::Error;
+use quorate::machine::Index;
 use quorate_coordination::Revision;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, Interval, interval_at};
 use tonic::{Status, Streaming};
 
 use crate::accounts::Accounts;
-use crate::grpc::status::{COMPACTED, from_account_refusal, stopped, to_cancel_reason};
+use crate::grpc::status::{
+    COMPACTED, from_account_refusal, from_node_error, stopped, to_cancel_reason,
+};
 use crate::grpc::to_i64;
-use crate::member::MemberHandle;
 use crate::member::availability;
 use crate::member::watch_scheduler::ScheduledWaker;
+use crate::member::{LOCAL, MemberHandle};
 use crate::services::kv::key_range;
 use crate::services::watch::batch::ResponseBatch;
 use crate::services::watch::feed::{FeedUpdate, WatchOptions};
@@ -51,6 +56,9 @@ pub(super) struct WatchStream {
     /// Whether a progress request for all watchers is pending.
     progress_requested: bool,
     progress_timer: Option<Interval>,
+    /// Fails if the member must not serve its history, because its state has diverged. `None` once
+    /// it has passed.
+    admission: Option<BoxFuture<'static, Result<Index, Error>>>,
     /// Resolves to the final status when the stream must end. `None` once it has ended.
     end: Option<Pin<Box<dyn Future<Output = Status> + Send>>>,
 }
@@ -67,7 +75,9 @@ impl WatchStream {
             let now = accounts.borrow_and_update().clone();
             Some((now, accounts))
         });
+        let node = member.node().clone();
         Self {
+            admission: Some(Box::pin(async move { node.read_barrier(LOCAL).await })),
             waker: member.watch_scheduler().register(),
             member,
             requests: Some(requests),
@@ -260,6 +270,14 @@ impl Stream for WatchStream {
         if let Poll::Ready(status) = end.as_mut().poll(cx) {
             this.end = None;
             return Poll::Ready(Some(Err(status)));
+        }
+        if let Some(admission) = &mut this.admission {
+            let admitted = ready!(admission.as_mut().poll(cx));
+            this.admission = None;
+            if let Err(error) = admitted {
+                this.end = None;
+                return Poll::Ready(Some(Err(from_node_error(&error))));
+            }
         }
         loop {
             if let Some(response) = this.responses.pop_front() {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::{ApplyContext, Payload};
-use quorate_node::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
+use quorate_node::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use redb::{
     BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend,
     TableDefinition, WriteTransaction,
@@ -184,6 +184,11 @@ impl DiskStateMachine for DiskTable {
             execute(&transaction, DiskCommand::Insert(rows))?;
             Ok(transaction.commit()?)
         }))
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let rows = format!("{:?}", self.rows(&KeyRange::all())?);
+        Ok(DigestView::new(move |digest| digest.add([rows])))
     }
 
     fn machine_version(&self) -> u32 {

@@ -4,18 +4,21 @@ use std::fs;
 use std::future::pending;
 
 use bytes::Bytes;
-use quorate::NodeConfig;
 use quorate::client::{ClientReply, ClientRequest, Endpoint, InProcess};
 use quorate::engine::{DefaultEngine, Engine};
 use quorate::machine::Payload;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
+use quorate::{ApplyContext, NodeConfig, Queryable, StateMachine, snapshot_with_serde};
+use quorate_tests::nodes::wait_for_agreed_version;
 use quorate_tests::process::Process;
 use quorate_tests::wait::eventually;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::machines::{Command, Counter, in_memory, on_disk};
 use super::{Member, Shell};
+use crate::state::State;
 
 /// Sends the commands `Add(sequence)` in one session, each with its `acknowledged`.
 async fn send_in_session(member: &Member<Counter>, requests: &[(u64, u64)]) {
@@ -121,6 +124,53 @@ async fn log_on_each_engine_omits_retries_as_replay_does() {
     log_omits_retries_as_replay_does::<quorate::MultiPaxos>().await;
     #[cfg(feature = "paxos")]
     log_omits_retries_as_replay_does::<quorate::Paxos>().await;
+}
+
+/// The service of an earlier program, whose amounts had no sign.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Unsigned;
+
+#[derive(Serialize, Deserialize, Debug)]
+enum UnsignedCommand {
+    Add(u64),
+}
+
+impl StateMachine for Unsigned {
+    type Command = UnsignedCommand;
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, _: UnsignedCommand) {}
+
+    snapshot_with_serde!();
+}
+
+impl Queryable for Unsigned {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn log_of_program_with_changed_commands_is_refused() {
+    for place in ["entry", "the snapshot"] {
+        let mut shell = Shell::new(&in_memory());
+        let member = shell
+            .serve(&State::in_memory(|| Unsigned), "a", "data")
+            .await;
+        wait_for_agreed_version([&member.node]).await;
+        if place == "the snapshot" {
+            member.node.take_snapshot().await.unwrap();
+        }
+        member
+            .node
+            .propose(UnsignedCommand::Add(300))
+            .await
+            .unwrap();
+        shell.fails("log", 1, "differs from the type of the service's commands");
+        member.stop().await;
+        shell.fails("log data", 1, &format!("the earlier type, as {place}"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use quorate::disk::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
+};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
@@ -127,6 +129,13 @@ impl DiskStateMachine for Stored {
             let transaction = copy.0.begin_write()?;
             transaction.open_table(TOTAL)?.insert((), total)?;
             Ok(transaction.commit()?)
+        }))
+    }
+
+    fn digest_view(&self) -> Result<DigestView, DiskError> {
+        let total = self.total()?;
+        Ok(DigestView::new(move |digest| {
+            digest.add([total.to_le_bytes()])
         }))
     }
 }

@@ -5,8 +5,8 @@ use quorate_consensus_api::{Engine, PeerProgress, Time};
 use quorate_mutation::mutated;
 
 use crate::apply::Apply;
-use crate::context::Context;
 use crate::context::rounds::{LASTING_ROUNDS, timeouts};
+use crate::context::{Context, Serving};
 use crate::leadership::ranking::{Ranking, own_rank};
 use crate::leadership::succession::{LeadershipBackoff, STABLE_TIMEOUTS, Succession, log};
 use crate::log::LogState;
@@ -92,7 +92,7 @@ impl Succession {
         let is_stuck = self.is_apply_late(LASTING_ROUNDS, apply);
         if log.disk_space.is_full() {
             Some(Impairment::DiskFull)
-        } else if is_stuck && apply.queue.is_restoring() {
+        } else if is_stuck && apply.queue.is_restoring() || cx.serving == Serving::Withdrawn {
             Some(Impairment::Restoring)
         } else if is_stuck {
             Some(Impairment::ApplyLag)

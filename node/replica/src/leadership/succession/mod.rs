@@ -28,8 +28,8 @@ use quorate_mutation::mutated;
 use quorate_retry::Backoff;
 
 use crate::apply::Apply;
-use crate::context::Context;
 use crate::context::rounds::{LASTING_ROUNDS, rounds, timeouts};
+use crate::context::{Context, Serving};
 use crate::leadership::succession::leader::Handovers;
 use crate::leadership::succession::reports::Reports;
 use crate::log::LogState;
@@ -210,8 +210,7 @@ impl Succession {
             has_no_snapshot.then_some(Impairment::SnapshotUnavailable),
             self.is_apply_late(1, apply).then_some(Impairment::ApplyLag),
             self.handovers.former_impairment(cx),
-            transfers
-                .lacks_snapshot(log.commit(), apply)
+            (transfers.lacks_snapshot(log.commit(), apply) || cx.serving == Serving::Withdrawn)
                 .then_some(Impairment::Restoring),
             is_log_late.then_some(Impairment::LogLag),
             log.disk_space.is_full().then_some(Impairment::DiskFull),

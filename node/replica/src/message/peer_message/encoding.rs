@@ -57,6 +57,7 @@ wire!(enum PeerMessage<M: Message> {
     28 => InTransit { 0: index },
     29 => DecodeQuery { 0: id },
     30 => DecodeAnswer { 0: id },
+    31 => Outcomes {},
 } put(out) {
     Self::Read { incarnation, id, lease } => {
         incarnation.put(out);
