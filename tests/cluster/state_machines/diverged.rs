@@ -187,7 +187,8 @@ async fn stored_dispute_of_every_format_still_refuses_requests() {
     for id in ["1", "2", "3"] {
         copy_directory(&written.directory(id), &current.join(id));
     }
-    for data in [current] {
+    let stored = quorate_tests::root().join("tests/cluster/state_machines/data/0ed7b016");
+    for data in [current, stored] {
         let setup = small(LATE);
         for id in ["1", "2", "3"] {
             copy_directory(&data.join(id), &setup.directory(id));

@@ -1,8 +1,8 @@
 //! [`Trails`]: the comparison after each entry, for
 //! [`strict_checks`](crate::NodeConfig#structfield.strict_checks).
 //!
-//! Each replica sends the [`Outcome`] of each entry to all members. A replica stops at the first
-//! outcome that differs from its own, whichever of them is right. The outcomes are messages instead
+//! Each replica sends the [`Outcome`] of each entry to all members. A replica stops as soon as
+//! it has two outcomes that differ, whichever of them is right. The outcomes are messages instead
 //! of entries, so that a test sees the same log as a service. A lost message is not sent again.
 
 use std::collections::BTreeMap;
@@ -87,11 +87,6 @@ impl Outcome {
 pub(crate) struct Trails {
     /// The first known outcome of each entry. Each later outcome is compared with it.
     first: BTreeMap<Index, (NodeId, Outcome)>,
-    /// The stop cause, with the entry that this replica applies first. Its own outcome of that
-    /// entry then stops the other replicas too.
-    found: Option<(Index, String)>,
-    /// The entry of this replica's latest outcome.
-    applied: Index,
 }
 
 impl Trails {
@@ -112,7 +107,6 @@ impl Trails {
                 cx.send_with(member, &message, list.clone().into(), None);
             }
         }
-        self.applied = outcomes.last().map_or(self.applied, |last| last.index);
         self.compare(me, outcomes)
     }
 
@@ -123,16 +117,7 @@ impl Trails {
     }
 
     fn compare(&mut self, node: NodeId, outcomes: Vec<Outcome>) -> Option<String> {
-        for outcome in outcomes {
-            let index = outcome.index;
-            if self.found.as_ref().is_none_or(|(found, _)| index < *found)
-                && let Some(cause) = self.check(node, outcome)
-            {
-                self.found = Some((index, cause));
-            }
-        }
-        let found = self.found.take_if(|(index, _)| *index <= self.applied);
-        found.map(|(_, cause)| cause)
+        outcomes.into_iter().find_map(|it| self.check(node, it))
     }
 
     /// Compares `outcome` with the first outcome of its entry.
