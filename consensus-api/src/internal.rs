@@ -14,3 +14,4 @@ pub use crate::state_machine::cancellation::{Cancellation, Guarded};
 pub use crate::state_machine::canonical::{Canonical, digest_in_any_order};
 pub use crate::state_machine::database;
 pub use crate::state_machine::outbox::{OutboxOf, PendingEvents, WithoutOutbox};
+pub use crate::state_machine::queryable::{QueriesOf, QuerySchemas, WithoutQueries};

@@ -113,6 +113,7 @@ macro_rules! snapshot_with_serde {
         type Snapshot = $crate::SerdeForm<Self>;
 
         $crate::declare_outbox!();
+        $crate::snapshot_with_serde!(@queries);
 
         /// Takes a snapshot in the newest format.
         fn snapshot(&self) -> Self::Snapshot {
@@ -153,6 +154,13 @@ macro_rules! snapshot_with_serde {
             schema()
         }
     };
+    (@queries) => {
+        const QUERIES: ::core::option::Option<$crate::internal::QuerySchemas> = {
+            #[allow(unused_imports)]
+            use $crate::internal::WithoutQueries as _;
+            <$crate::internal::QueriesOf<Self>>::SCHEMAS
+        };
+    };
     (@select $function:ident, $version:ident, $first:ty $(, $since:literal => $form:ty)*) => {{
         let functions = [
             <$first as $crate::internal::StateFormat<Self>>::$function
@@ -167,6 +175,7 @@ macro_rules! snapshot_with_serde {
         type Snapshot = $crate::SerdeSnapshot<Self>;
 
         $crate::declare_outbox!();
+        $crate::snapshot_with_serde!(@queries);
 
         fn snapshot(&self) -> Self::Snapshot {
             $crate::SerdeSnapshot(::core::clone::Clone::clone(self))

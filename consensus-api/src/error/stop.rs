@@ -89,7 +89,7 @@ pub enum Incompatibility {
          has the earlier type, as {recorded_in} says; {remedy} (docs/upgrading.md)"
     )]
     ChangedType {
-        /// What the type describes: `commands`, `responses` or `state`.
+        /// What the type describes: `commands`, `responses`, `state`, `queries` or `answers`.
         role: &'static str,
         /// The name of the Rust type.
         type_name: &'static str,

@@ -17,6 +17,7 @@ use thiserror::Error;
 use self::canonical::Canonical;
 use self::database::Database;
 use self::outbox::PendingEvents;
+use self::queryable::QuerySchemas;
 use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload, TypeSchema};
 
 /// The replicated service: a deterministic state machine that applies the commands of the log.
@@ -119,6 +120,10 @@ pub trait StateMachine: Send + 'static {
     /// [`snapshot_with_serde!`](crate::snapshot_with_serde) and
     /// [`declare_outbox!`](crate::declare_outbox) do.
     const OUTBOX: Option<PendingEvents<Self>> = None;
+
+    /// Derives the schemas of the [queries and answers](crate::Queryable), which the cluster stores.
+    /// Do not set it by hand: [`snapshot_with_serde!`](crate::snapshot_with_serde) does.
+    const QUERIES: Option<QuerySchemas> = None;
 
     // The required methods.
 

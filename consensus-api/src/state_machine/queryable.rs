@@ -1,6 +1,8 @@
 //! The [`Queryable`] trait: read-only queries as values, for clients in other processes.
 
-use crate::{Payload, StateMachine};
+use std::marker::PhantomData;
+
+use crate::{Payload, StateMachine, TypeSchema};
 
 /// A state machine that serves encoded queries. A client in the same process reads the state with a
 /// closure, but a remote client can only send a value.
@@ -31,3 +33,25 @@ pub trait Queryable: StateMachine {
         None
     }
 }
+
+/// Derives the schemas of a state machine's queries and answers.
+pub type QuerySchemas = fn() -> [TypeSchema; 2];
+
+/// Finds out whether the state machine `S` answers queries. The inherent constant takes precedence
+/// over that of [`WithoutQueries`] if its bound holds.
+#[derive(Debug)]
+pub struct QueriesOf<S>(PhantomData<S>);
+
+impl<S: Queryable> QueriesOf<S> {
+    /// The function that derives the schemas.
+    pub const SCHEMAS: Option<QuerySchemas> =
+        Some(|| [S::Query::type_schema(), S::Answer::type_schema()]);
+}
+
+/// The fallback of [`QueriesOf`].
+pub trait WithoutQueries {
+    /// `None`, because there are no queries.
+    const SCHEMAS: Option<QuerySchemas> = None;
+}
+
+impl<S> WithoutQueries for QueriesOf<S> {}

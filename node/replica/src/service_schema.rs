@@ -22,6 +22,10 @@ const CONVERT_STATE: &str = "undo that edit, or raise `machine_version` and keep
 const RAISE_VERSION: &str = "give the field `#[serde(default)]`, raise `machine_version`, and return \
                              that version from `version_needed` for the commands that set the field";
 
+/// The position of the state in [`ServiceSchema::parts`]. The types after it are never stored in a
+/// log or a snapshot.
+const STATE: usize = 2;
+
 /// The schemas of a state machine's types.
 #[derive(Clone, Debug)]
 pub struct ServiceSchema {
@@ -31,6 +35,8 @@ pub struct ServiceSchema {
     responses: TypeSchema,
     /// The schema of the snapshots of `version`.
     state: TypeSchema,
+    /// The schemas of the queries and of the answers.
+    queries: [TypeSchema; 2],
 }
 
 impl ServiceSchema {
@@ -41,15 +47,18 @@ impl ServiceSchema {
             commands: S::Command::type_schema(),
             responses: S::Response::type_schema(),
             state: S::state_schema(version),
+            queries: S::QUERIES.map_or_default(|schemas| schemas()),
         }
     }
 
     /// Returns each schema with its role and with the remedy for its change.
-    const fn parts(&self) -> [(&TypeSchema, &'static str, &'static str); 3] {
+    const fn parts(&self) -> [(&TypeSchema, &'static str, &'static str); 5] {
         [
             (&self.commands, "commands", APPEND_VARIANT),
             (&self.responses, "responses", APPEND_VARIANT),
             (&self.state, "state", CONVERT_STATE),
+            (&self.queries[0], "queries", APPEND_VARIANT),
+            (&self.queries[1], "answers", APPEND_VARIANT),
         ]
     }
 
@@ -58,11 +67,13 @@ impl ServiceSchema {
         crc32c::crc32c(&self.state.encode())
     }
 
-    /// Encodes the version, and then each schema with its length.
+    /// Encodes the version, and then each schema with its length. Omits unknown queries.
     fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
         self.version.put(&mut out);
-        for (schema, ..) in self.parts() {
+        let has_queries = self.queries.iter().any(TypeSchema::is_known);
+        let count = if has_queries { usize::MAX } else { STATE + 1 };
+        for (schema, ..) in self.parts().into_iter().take(count) {
             Bytes::from(schema.encode()).put(&mut out);
         }
         out.freeze()
@@ -78,6 +89,7 @@ impl ServiceSchema {
             commands: take()?,
             responses: take()?,
             state: take()?,
+            queries: [take().unwrap_or_default(), take().unwrap_or_default()],
         })
     }
 
@@ -90,7 +102,9 @@ impl ServiceSchema {
         recorded_in: &str,
     ) -> Result<(), Incompatibility> {
         let is_newer = runs > agreed.version;
-        let is_harmless = |edit: &Edit| match edit.kind {
+        let is_harmless = |part, edit: &Edit| match edit.kind {
+            // As for a client, either side may have additions.
+            kind if part > STATE => kind != EditKind::Breaking,
             EditKind::AddedVariant => true,
             // A service without versions may roll back. Its members refuse the variant again.
             EditKind::RemovedVariant => !is_newer,
@@ -99,7 +113,7 @@ impl ServiceSchema {
         };
         let Some((part, edit)) = self
             .edits_since(agreed)
-            .find(|(_, edit)| !is_harmless(edit))
+            .find(|(part, edit)| !is_harmless(*part, edit))
         else {
             return Ok(());
         };
@@ -138,10 +152,11 @@ impl ServiceSchema {
     /// Returns each edit since `agreed`, with the position of its type in [`parts`](Self::parts).
     /// The states of different versions are not compared, because a conversion connects them.
     fn edits_since(&self, agreed: &Self) -> impl Iterator<Item = (usize, Edit)> {
-        let compared = if self.version == agreed.version { 3 } else { 2 };
-        let pairs = self.parts().into_iter().zip(agreed.parts()).take(compared);
+        let is_same_version = self.version == agreed.version;
+        let pairs = self.parts().into_iter().zip(agreed.parts());
         pairs
             .enumerate()
+            .filter(move |(part, _)| *part != STATE || is_same_version)
             .flat_map(|(part, ((new, ..), (old, ..)))| {
                 let edits = new.edits_since(old).into_iter();
                 edits.map(move |edit| (part, edit))

@@ -36,6 +36,7 @@ quorate_tests::on_every_engine! { on_engine:
     changed_state_is_refused_by_restore_and_rehearsal,
     checkpoint_after_restart_has_the_agreed_schema,
     group_with_changed_type_is_refused,
+    changed_queries_are_refused_at_start,
     client_may_differ_only_by_additions,
 }
 
@@ -398,6 +399,52 @@ async fn group_with_changed_type_is_refused<E: Engine>() {
     let message = changed_type(host.group(7, [1], Bank::<Swapped>::default()).start());
     assert!(message.contains(MOVED), "{message}");
     host.shutdown().await;
+}
+
+/// A state that answers the queries `Q` with `A`.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+struct Asked<Q, A>(#[serde(skip)] PhantomData<fn(Q, A)>);
+
+impl<Q, A> Default for Asked<Q, A> {
+    fn default() -> Self {
+        Self(PhantomData)
+    }
+}
+
+impl<Q, A> Clone for Asked<Q, A> {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl<Q: Payload, A: Payload + Default> StateMachine for Asked<Q, A> {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, _: ApplyContext, (): ()) {}
+
+    snapshot_with_serde!();
+}
+
+impl<Q: Payload, A: Payload + Default> Queryable for Asked<Q, A> {
+    type Query = Q;
+    type Answer = A;
+
+    fn query(&self, _: Q) -> A {
+        A::default()
+    }
+}
+
+async fn changed_queries_are_refused_at_start<E: Engine>() {
+    let setup = alone::<E>();
+    let node = start::<Asked<Original, i64>, E>(&setup, 1);
+    wait_for_agreed_version([&node]).await;
+    node.propose(()).await.unwrap();
+    node.shutdown().await;
+    assert_refused::<Asked<Swapped, i64>, E>(&setup, 1, "queries: `Withdraw` is now");
+    assert_refused::<Asked<Original, u64>, E>(&setup, 1, "answers: it was `i64`");
+    start::<Asked<Longer, i64>, E>(&setup, 1).shutdown().await;
 }
 
 async fn client_may_differ_only_by_additions<E: Engine>() {

@@ -33,6 +33,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use quorate_consensus_api::internal::database::Database;
+use quorate_consensus_api::internal::{QueriesOf, QuerySchemas};
 use quorate_consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
 use quorate_serde_check::TypeSchema;
 
@@ -130,6 +131,9 @@ impl<S: Partition> StateMachine for Shard<S> {
     type Command = ShardCommand<S::Command>;
     type Response = Reply<S::Response>;
     type Snapshot = ShardSnapshot<S::Snapshot>;
+
+    // The hosts route encoded queries to each other.
+    const QUERIES: Option<QuerySchemas> = QueriesOf::<S>::SCHEMAS;
 
     /// Not used by the node, which calls [`try_apply`](Self::try_apply).
     fn apply(&mut self, at: ApplyContext, shard_command: Self::Command) -> Self::Response {

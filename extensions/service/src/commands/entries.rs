@@ -31,7 +31,7 @@ pub(super) struct Entries<'a> {
 }
 
 enum Source<'a> {
-    Stored(Box<dyn History>, CommandCheck),
+    Stored(Box<dyn History>, Box<CommandCheck>),
     Running(EntryReader, &'a Runtime),
 }
 
@@ -55,7 +55,7 @@ impl<'a> Entries<'a> {
             time_before: stored.time_before,
             wall_times: stored.wall_times,
             last: Some(stored.history.info().last),
-            source: Source::Stored(stored.history, check),
+            source: Source::Stored(stored.history, Box::new(check)),
         })
     }
 
