@@ -122,6 +122,8 @@ problem_kinds! {
     Diverged = "diverged",
     /// A member cannot compute the digest of its state.
     NotCompared = "not_compared",
+    /// A member may have lost its last write in a crash, so the cluster waits for another member.
+    TornTail = "torn_tail",
 }
 
 impl ProblemKind {

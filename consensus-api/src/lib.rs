@@ -142,6 +142,7 @@ pub use state_machine::queryable::Queryable;
 pub use state_machine::{Failure, Snapshot, StateMachine};
 pub use storage::group_storage::{GroupStorage, LogRemoval, RecoveredGroups};
 pub use storage::log_storage::{DiskSpace, LogReader, LogStorage, Recovered};
+pub use storage::lost_tail::{LostTail, Note};
 pub use storage::repair::Repair;
 pub use storage::simple_log::{Simple, SimpleLog, SimpleReader};
 pub use storage::snapshot_storage::{

@@ -60,6 +60,38 @@ pub const fn intersect(members: usize, first: usize, second: usize) -> bool {
     first >= 1 && second >= 1 && first <= members && second <= members && first + second > members
 }
 
+/// A voter's part in an election, in phase 1, or in a quorum read.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Vote {
+    /// The voter has not responded, or has refused.
+    Absent,
+    /// The voter has a [lost tail](crate::LostTail) that the receiver does not cover.
+    Torn,
+    /// The voter accounts for every entry that it has acknowledged.
+    Intact,
+}
+
+/// Returns whether each committed entry is on an intact disk of a voter that has responded, given
+/// that a quorum has. `commit_quorum` is the number of `voters` that commit an entry.
+///
+/// An entry can be hidden if all its copies are on absent voters and on torn voters. Most torn
+/// writes were never acknowledged: only a minority of the disks may be damaged. So it is always
+/// enough if all voters respond (Alagappan et al. 2018, "Protocol-Aware Recovery for
+/// Consensus-Based Storage", section 3.4).
+pub fn includes_every_commit(
+    voters: &[NodeId],
+    commit_quorum: usize,
+    vote: impl Fn(NodeId) -> Vote,
+) -> bool {
+    let count = |kind| voters.iter().filter(|voter| vote(**voter) == kind).count();
+    let (absent, torn) = (count(Vote::Absent), count(Vote::Torn));
+    let damaged = torn.min(voters.len().saturating_sub(1) / 2);
+    torn == 0
+        || absent == 0
+        || absent + damaged < commit_quorum
+        || mutated("quorum/torn-vote-counts")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,6 +110,33 @@ mod tests {
             let quorums: Vec<u32> = (0..1 << size).filter_map(holds).collect();
             for a in &quorums {
                 assert!(quorums.iter().all(|b| a & b != 0));
+            }
+        }
+    }
+
+    /// Tries every outcome of a vote, every commit quorum and every minority of damaged disks.
+    #[test]
+    fn torn_votes_count_exactly_if_no_commit_can_be_hidden() {
+        for size in 1..=6_u32 {
+            let voters = nodes(size.into());
+            let quorum = majority(voters.len());
+            let sets = || 0_u32..1 << size;
+            let quorums = || sets().filter(|set| set.count_ones() as usize >= quorum);
+            for (present, torn) in quorums().flat_map(|a| sets().map(move |b| (a, a & b))) {
+                let is_hidden = |copies: u32| {
+                    let asked = copies & present;
+                    asked & !torn == 0 && asked.count_ones() * 2 < size
+                };
+                let vote = |NodeId(id)| match (present >> (id - 1) & 1, torn >> (id - 1) & 1) {
+                    (0, _) => Vote::Absent,
+                    (_, 0) => Vote::Intact,
+                    _ => Vote::Torn,
+                };
+                assert_eq!(
+                    includes_every_commit(&voters, quorum, vote),
+                    !quorums().any(is_hidden),
+                    "{size} voters, {present:b} respond, {torn:b} are torn"
+                );
             }
         }
     }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{
-    Batch, DiskSpace, EngineName, Entry, Identity, Index, LogReader, LogStorage, Recovered, Repair,
-    SnapshotStorage, StopRecord, StorageError, WriteSeq,
+    Batch, DiskSpace, EngineName, Entry, Identity, Index, LogReader, LogStorage, Note, Recovered,
+    Repair, SnapshotStorage, StopRecord, StorageError, WriteSeq,
 };
 
 /// A log of any type.
@@ -108,6 +109,14 @@ macro_rules! delegate {
 
         fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
             self.$field.set_stop_record(record)
+        }
+
+        fn keep_note(&mut self, note: Note) {
+            self.$field.keep_note(note);
+        }
+
+        fn peer_states(&self) -> Bytes {
+            self.$field.peer_states()
         }
 
         fn snapshots(&self) -> Box<dyn SnapshotStorage> {

@@ -117,6 +117,16 @@ impl Quorums {
         Some(incoming.min(outgoing))
     }
 
+    /// Returns true if the votes of a phase 1 quorum reveal every chosen value, although some of
+    /// the voters may have lost their last write.
+    pub(crate) fn includes_every_commit(
+        self,
+        membership: &Membership,
+        vote: impl Fn(NodeId) -> quorum::Vote,
+    ) -> bool {
+        membership.includes_every_commit(self.size(Phase::Two, membership.voters().len()), vote)
+    }
+
     /// Returns true if `holds` is true for a quorum.
     pub(crate) fn holds(
         self,

@@ -1,6 +1,7 @@
 //! Leader election: timeouts, pre-vote, voting, and becoming leader (thesis, sections 3.4, 3.6.1,
 //! 4.2.3, 9.6).
 
+use quorate_consensus_api::quorum::{Vote, majority};
 use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId, WriteSeq};
 use quorate_engine::{HeartbeatTimer, ReadQueue, ReadRound};
 use quorate_mutation::mutated;
@@ -14,6 +15,8 @@ use crate::{Body, Message, Term};
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct Tally {
     pub(crate) granted: Vec<NodeId>,
+    /// The other voters in `granted` whose lost tail this member does not cover.
+    torn: Vec<NodeId>,
     /// The pending write of the candidate's own vote. The vote counts only once the write is
     /// durable.
     pub(crate) own_vote: Option<WriteSeq>,
@@ -81,6 +84,7 @@ impl Raft {
         };
         self.state = State::PreCandidate(Tally {
             granted: vec![self.node],
+            torn: Vec::new(),
             own_vote: None,
             needs_all,
         });
@@ -101,12 +105,14 @@ impl Raft {
         let written = effects.newest_write();
         self.state = State::Candidate(Tally {
             granted: Vec::new(),
+            torn: Vec::new(),
             own_vote: Some(written),
             needs_all: false,
         });
         if mutated("raft/candidacy-before-sync") {
             self.state = State::Candidate(Tally {
                 granted: vec![self.node],
+                torn: Vec::new(),
                 own_vote: None,
                 needs_all: false,
             });
@@ -169,7 +175,7 @@ impl Raft {
             let granted = term > self.term && up_to_date;
             let is_behind = term > self.term && !up_to_date;
             let term = if granted { term } else { self.term };
-            let body = Body::Vote { pre, granted };
+            let body = self.vote_response(pre, granted);
             effects.send(from, After::Now, Message { term, body });
             // The candidate may have ignored this member's own pre-vote, which arrived before the
             // candidate had lost its leader.
@@ -210,9 +216,17 @@ impl Raft {
             after,
             Message {
                 term: self.term,
-                body: Body::Vote { pre, granted },
+                body: self.vote_response(pre, granted),
             },
         );
+    }
+
+    /// Returns the response to a vote or pre-vote request. A grant carries this member's lost tail.
+    fn vote_response(&self, pre: bool, granted: bool) -> Body {
+        match self.log.lost_tail(self.commit) {
+            Some(tail) if granted => Body::TornVote { pre, tail },
+            _ => Body::Vote { pre, granted },
+        }
     }
 
     /// Returns whether this follower is the only voter besides its unresponsive leader and
@@ -253,9 +267,10 @@ impl Raft {
         from: NodeId,
         term: Term,
         pre: bool,
-        granted: bool,
+        vote: Vote,
         effects: &mut Effects<Message>,
     ) {
+        let granted = vote != Vote::Absent;
         if !self.membership.contains(from) {
             return;
         }
@@ -272,8 +287,8 @@ impl Raft {
             return;
         }
         match &mut self.state {
-            State::PreCandidate(tally) if pre => tally.grant(from),
-            State::Candidate(tally) if !pre => tally.grant(from),
+            State::PreCandidate(tally) if pre => tally.grant(from, vote),
+            State::Candidate(tally) if !pre => tally.grant(from, vote),
             _ => return,
         }
         self.count_votes(effects);
@@ -289,7 +304,7 @@ impl Raft {
             && tally.own_vote.is_some_and(|written| written <= durable)
         {
             tally.own_vote = None;
-            tally.grant(self.node);
+            tally.grant(self.node, Vote::Intact);
             self.count_votes(effects);
         }
     }
@@ -300,6 +315,15 @@ impl Raft {
             return;
         };
         let mut is_elected = self.membership.quorum_holds(|voter| tally.has(voter));
+        let own_vote = self.log.own_vote(self.commit);
+        let vote = |voter| match voter {
+            _ if !tally.has(voter) => Vote::Absent,
+            _ if voter == self.node => own_vote,
+            _ if tally.torn.contains(&voter) => Vote::Torn,
+            _ => Vote::Intact,
+        };
+        let commit_quorum = majority(self.membership.voters().len());
+        is_elected &= self.membership.includes_every_commit(commit_quorum, vote);
         if tally.needs_all {
             is_elected &= self
                 .membership
@@ -416,9 +440,10 @@ impl Raft {
 }
 
 impl Tally {
-    fn grant(&mut self, voter: NodeId) {
+    fn grant(&mut self, voter: NodeId, vote: Vote) {
         if !self.has(voter) {
             self.granted.push(voter);
+            self.torn.extend((vote == Vote::Torn).then_some(voter));
         }
     }
 

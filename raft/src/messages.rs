@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{
-    DurableState, Generation, Index, Lane, MessageError, NodeId, Wire, wire,
+    DurableState, Generation, Index, Lane, LostTail, MessageError, NodeId, Wire, wire,
 };
 use quorate_engine::ReadRound;
 
@@ -61,6 +61,13 @@ pub enum Body {
         pre: bool,
         /// Whether the vote is granted.
         granted: bool,
+    },
+    /// A granted [`Vote`](Self::Vote) of a member that may have lost acknowledged entries.
+    TornVote {
+        /// Whether the request was a pre-vote.
+        pre: bool,
+        /// The entries that the member may have lost.
+        tail: LostTail,
     },
     /// Raft's `AppendEntries`: the entries sent with this message follow `prev`. Without entries,
     /// the message probes whether the logs match at `prev`.
@@ -143,6 +150,7 @@ impl quorate_consensus_api::Message for Message {
                 pre: false,
                 granted: true,
             }
+            | Body::TornVote { pre: false, .. }
             | Body::Append { .. } => Some(self.term.durable_at(Index::ZERO)),
             _ => None,
         }
@@ -168,6 +176,7 @@ wire!(Message { term } Body {
     7 => Heard { round, priority },
     8 => Commit { commit, commit_generation },
     9 => TimeoutNow {},
+    10 => TornVote { pre, tail },
 });
 
 impl Wire for Candidacy {

@@ -3,6 +3,7 @@
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use quorate_consensus_api::quorum::Vote;
 use quorate_consensus_api::{
     Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event,
     FlowLimits, Generation, Index, LogSummary, Membership, NodeId, Op, PeerProgress, Role, Setup,
@@ -308,6 +309,10 @@ impl Engine for Raft {
         }
     }
 
+    fn forget_lost_tail(&mut self) {
+        self.log.forget_lost_tail();
+    }
+
     fn record_applied(&mut self, member: NodeId, applied: Index) {
         self.change.record_applied(member, applied);
     }
@@ -358,7 +363,14 @@ impl Raft {
             } => {
                 self.on_request_vote(from, term, candidacy, (last_term, last), effects);
             }
-            Body::Vote { pre, granted } => self.on_vote(from, term, pre, granted, effects),
+            Body::Vote { pre, granted } => {
+                let vote = if granted { Vote::Intact } else { Vote::Absent };
+                self.on_vote(from, term, pre, vote, effects);
+            }
+            Body::TornVote { pre, tail } => {
+                let vote = self.log.judge(Some(tail), self.commit);
+                self.on_vote(from, term, pre, vote, effects);
+            }
             Body::Append {
                 prev,
                 prev_generation,

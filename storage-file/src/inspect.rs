@@ -87,8 +87,8 @@ pub struct Verdict {
     pub outline: LogSummary,
     /// Warnings that the next start will report.
     pub warnings: Vec<String>,
-    /// True if the log ends with a torn batch, which the next start will truncate. The batch was
-    /// never acknowledged, so the log is intact without it.
+    /// True if the log ends with a torn batch, which the next start will truncate. If the batch was
+    /// acknowledged, the node gets its entries from the other members.
     pub is_torn: bool,
     /// Number of segments read.
     pub segments: usize,

@@ -194,6 +194,7 @@ mod io_thread;
 mod kept_bases;
 mod location;
 mod log;
+mod notes;
 mod owner;
 mod reader;
 mod recovery;

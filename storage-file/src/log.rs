@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, Repair, SnapshotStorage, StopRecord,
-    StorageError, WriteSeq, record,
+    Batch, DiskSpace, Identity, LogStorage, Note, Op, Recovered, Repair, SnapshotStorage,
+    StopRecord, StorageError, WriteSeq, record,
 };
 
 use crate::config::FileLogConfig;
@@ -203,6 +204,24 @@ impl FileLog {
         }
     }
 
+    /// Keeps a note of the log `id`. In inline mode it is written at once.
+    pub(crate) fn keep_note_of(&self, id: LogId, note: Note) {
+        let Resources {
+            shared, directory, ..
+        } = &self.resources;
+        let Some(writer_thread) = self.writer_thread.as_ref().filter(|_| !shared.is_failed())
+        else {
+            return;
+        };
+        let was_current = shared.notes.keep(id, note);
+        if writer_thread.is_inline() {
+            shared.notes.schedule_write();
+            shared.notes.write_or_defer(&**directory);
+        } else if was_current {
+            self.queue.wake_for_deadline();
+        }
+    }
+
     /// Returns the file for the stop record of a single node. A simulated disk has none.
     fn stop_file(&self) -> Option<StopFile<'_>> {
         let directory = &*self.resources.directory;
@@ -291,6 +310,14 @@ impl LogStorage for FileLog {
 
     fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
         self.stop_file()?.set(record)
+    }
+
+    fn keep_note(&mut self, note: Note) {
+        self.keep_note_of(LogId::FIRST, note);
+    }
+
+    fn peer_states(&self) -> Bytes {
+        self.resources.shared.notes.peer_states(LogId::FIRST)
     }
 
     fn reader(&self) -> FileReader {

@@ -162,6 +162,8 @@ pub fn is_log_file(name: &str) -> bool {
         identity::FILE,
         copy_guard::FILE,
         stop_file::FILE,
+        crate::notes::FILE,
+        crate::format::synced::FILE,
         snapshots::DIRECTORY,
     ];
     fixed.contains(&name) || segment::seq_of(name).is_some()

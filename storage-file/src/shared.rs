@@ -15,6 +15,7 @@ use crate::format::operation::{LogId, Seed};
 use crate::format::segment::SegmentPosition;
 use crate::index::logs::Logs;
 use crate::kept_bases::KeptBases;
+use crate::notes::Notes;
 
 /// State shared by all threads of an open log. No lock is held during file I/O.
 #[derive(Default)]
@@ -25,6 +26,7 @@ pub(crate) struct Shared {
     seed: AtomicU32,
     pub(crate) damage: Damage,
     pub(crate) bases: KeptBases,
+    pub(crate) notes: Notes,
     disk_usage: Mutex<Option<DirectoryUsage>>,
     /// Segment number and offset up to which the log is durable.
     synced_position: Mutex<SegmentPosition>,

@@ -32,7 +32,7 @@ mod status;
 mod tls_move;
 mod upgrades;
 
-use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
+use failures::{failover, faults, full_disk, last_write, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
@@ -52,7 +52,13 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         full_disk_on_follower_does_not_stop_cluster,
         member_with_full_disk_still_votes needs Leader,
     }
+    last_write {
+        cluster_waits_for_the_only_intact_copy,
+        majority_with_an_intact_copy_serves,
+        hosted_group_waits_for_the_only_intact_copy,
+    }
     rollbacks {
+        restarted_witness_still_finds_the_rollback,
         hosted_group_on_an_older_image_stops_with_the_cause,
         node_on_an_older_image_is_reported_by_its_peer,
     }

@@ -11,6 +11,7 @@ mod changes;
 mod quiescence;
 #[cfg(all(feature = "raft", feature = "__mutations"))]
 mod seeded;
+mod torn;
 
 use std::time::Instant;
 

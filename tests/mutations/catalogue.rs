@@ -41,9 +41,10 @@ pub(crate) const OF_SERVICES: [&str; 5] = [
 ];
 
 /// The bugs that need threads, sockets or a real file system, with their parts.
-const BEYOND_SIMULATORS: [(&str, &str); 4] = [
+const BEYOND_SIMULATORS: [(&str, &str); 5] = [
     ("node/abandoned-read-runs", "abandoned reads"),
     ("node/copy-ignores-reserve", "disk reserve"),
+    ("node/peer-states-forgotten", "rollbacks"),
     ("node/shutdown-cancels-nothing", "shutdown"),
     ("port/request-beyond-budget", "port"),
 ];
@@ -107,6 +108,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("file/corrupt-middle-truncated", "damage to acknowledged batches is treated as a torn tail and cut off"),
     mutation("file/extent-over-another-group", "the index lets a run of one group's entries span those of another"),
     mutation("file/failed-sync-believed", "a failed sync counts as one that succeeded"),
+    mutation("file/lost-tail-not-stored", "the log forgets at its second start that it has cut its tail"),
     mutation("file/older-copy-believed", "an older copy of the files is accepted as the original"),
     mutation("file/removals-forgotten", "a new segment does not repeat how many logs were removed, so a new log may get an old id"),
     mutation("file/removed-group-comes-back", "recovery ignores the removal of a log"),
@@ -116,6 +118,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("file/snapshot-not-synced", "a snapshot is renamed before its bytes are durable"),
     mutation("file/spare-not-marked", "a recycled file keeps its old header until the new one is written"),
     mutation("file/torn-batch-kept", "the intact beginning of a torn batch counts"),
+    mutation("file/vote-not-confirmed", "damage to the last vote is treated as a torn write"),
     mutation("host/heartbeat-digest-ignored", "a host heartbeat replaces group heartbeats whatever its digest"),
     mutation("host/heartbeats-not-counted", "a follower that wakes ignores the host heartbeats that arrived while it was quiescent"),
     mutation("host/leader-not-woken", "a quiescent leader ignores a member that asks for heartbeats"),
@@ -156,6 +159,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/log-time-not-restored", "a snapshot does not bring back the log's time"),
     mutation("node/nothing-is-held-back", "a message that depends on a write is sent before the write is durable"),
     mutation("node/own-clock-believed", "a member uses its own wall clock alone, not those of a majority"),
+    mutation("node/peer-states-forgotten", "a restarted node forgets which states of its peers it has seen"),
     mutation("node/promoted-before-applied", "a learner is promoted before its state machine has caught up"),
     mutation("node/quarantine-keeps-its-vote", "a disk that took the place of a damaged one has its vote at once"),
     mutation("node/read-before-applied", "a read does not wait until its index is applied"),
@@ -237,7 +241,9 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("paxos/votes-not-voters", "a second acknowledgement of one member counts as another's"),
     mutation("paxos/window-frees-slots", "slots that enter the window later count as free, even if values were reported for them"),
     mutation("port/request-beyond-budget", "a client's request is accepted although the memory budget has no room for it"),
+    mutation("quorum/any-tail-covered", "any log counts as covering the lost tail of a voter"),
     mutation("quorum/one-short", "half of an even number counts as a majority, and one less of an odd one"),
+    mutation("quorum/torn-vote-counts", "the vote of a member that has lost its last write counts like any other"),
     mutation("raft/ack-before-sync", "a follower acknowledges entries before they are durable"),
     mutation("raft/ack-of-another-term", "an acknowledgement of an earlier term counts"),
     mutation("raft/ack-of-the-own-tail", "a follower acknowledges its whole log, not what the message covered"),

@@ -13,6 +13,7 @@ mod catalogue;
 mod degraded;
 mod hosted;
 mod incarnations;
+mod last_write;
 #[cfg(feature = "file")]
 mod older_copy;
 mod services;

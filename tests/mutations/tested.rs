@@ -71,6 +71,17 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
             "incidents::raft::",
         ],
     );
+    const TORN: (&str, &[&str]) = (
+        "model checker",
+        &[
+            "-p",
+            "quorate-tests",
+            ROOT_ON,
+            "--test",
+            "model",
+            "torn::raft",
+        ],
+    );
     const PORT: (&str, &[&str]) = ("unit tests", &["-p", "quorate-net", ON, "--lib"]);
     macro_rules! cluster {
         ($filter:literal) => {
@@ -86,13 +97,14 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
         "abandoned reads" => cluster!("abandoned_reads::"),
         "disk reserve" => cluster!("export_is_abandoned_once_only_reserve_is_left"),
         "shutdown" => cluster!("shutdown_during_command_fails_requests_and_skips_backlog"),
+        "rollbacks" => cluster!("restarted_witness_still_finds_the_rollback"),
         "port" => &[PORT],
         "host" => &[HOST],
         "files of groups" => &[FILES_OF_GROUPS],
         "raft" => &[RAFT],
         "paxos" => &[PAXOS],
         "node" => &[NODE, REPLICA],
-        "quorum" => &[VOCABULARY],
+        "quorum" => &[VOCABULARY, TORN],
         "reads" => &[ENGINE_PARTS, RAFT],
         "file" => &[FILE, CONFORMANCE],
         other => panic!("no tests are named for {other}"),

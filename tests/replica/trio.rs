@@ -516,7 +516,7 @@ impl<E: Engine> Trio<E> {
                 Action::SuggestAddress(node, address) => {
                     self.address_hints.insert((id, node, address));
                 }
-                Action::SetAddress(..) | Action::SetStore(..) => {}
+                Action::SetAddress(..) | Action::SetStore(..) | Action::KeepNote(_) => {}
             }
         }
         self.failed.extend(out.failed);

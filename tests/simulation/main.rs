@@ -84,7 +84,7 @@ fn sample<E: Engine>() {
                 disk_damage_every_ms: 1000,
                 ..faults
             }),
-            15 => Some(Faults {
+            14 | 15 => Some(Faults {
                 disk_damage_every_ms: 1000,
                 change_every_ms: 0,
                 crash_every_ms: 1000,

@@ -52,6 +52,9 @@ use crate::{
 /// 6. **Checked.** [`check`](Self::check), [`check_step`](Self::check_step) and
 ///    [`check_cluster`](Self::check_cluster) assert the protocol's invariants, each with a
 ///    one-sentence message.
+/// 7. **Honest about a lost tail.** While a member has a [lost tail](LogSummary::lost_tail), its
+///    votes say so, and count as
+///    [`quorum::includes_every_commit`](crate::quorum::includes_every_commit) allows.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a consensus engine",
     note = "enable a feature that brings one (`raft`, `multi-paxos` or `paxos`), or name one with `.engine::<E>()`"
@@ -226,6 +229,10 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     fn record_impairment(&mut self, member: NodeId, severity: u8) {
         let _ = (member, severity);
     }
+
+    /// Reports that the [lost tail](LogSummary::lost_tail) of the recovered log no longer matters,
+    /// so this member's votes count fully again. The default ignores the report.
+    fn forget_lost_tail(&mut self) {}
 
     /// Decides whether this member campaigns early after its start. If `is_first`, the member
     /// campaigns almost immediately; otherwise it waits for a full election timeout. A host uses

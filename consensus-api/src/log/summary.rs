@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use crate::{Entry, EntryKind, Generation, Index, Op, SnapshotMark};
+use crate::{Entry, EntryKind, Generation, Index, LostTail, Op, SnapshotMark};
 
 /// Consecutive entries with the same generation: `first ..= last`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -37,6 +37,10 @@ pub struct LogSummary {
     /// The commit index that was last persisted. Only a hint: the actual commit index may be
     /// higher.
     pub watermark: Index,
+    /// The entries that the storage has cut off, although the node may have acknowledged them. A
+    /// storage reports them at each start, until it gets
+    /// [`Note::TailRecovered`](crate::Note::TailRecovered). No operation changes this field.
+    pub lost_tail: Option<LostTail>,
     /// The entries, in ascending order; a gap between runs is a hole in the log.
     runs: SmallVec<[Run; 1]>,
     /// The membership entries, in ascending order.

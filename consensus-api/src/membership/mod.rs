@@ -356,6 +356,19 @@ impl Membership {
             && (self.sets.outgoing.is_empty() || quorum::majority_holds(&self.sets.outgoing, holds))
     }
 
+    /// Returns whether [`quorum::includes_every_commit`] holds for the voters, of which
+    /// `commit_quorum` commit an entry, and for the outgoing voters.
+    pub fn includes_every_commit(
+        &self,
+        commit_quorum: usize,
+        vote: impl Fn(NodeId) -> quorum::Vote,
+    ) -> bool {
+        let outgoing = self.outgoing();
+        quorum::includes_every_commit(self.voters(), commit_quorum, &vote)
+            && (!self.is_joint()
+                || quorum::includes_every_commit(outgoing, quorum::majority(outgoing.len()), vote))
+    }
+
     /// Returns the largest value that a quorum has reached, such as a match index, or `None`
     /// without voters. `reached` returns each member's value. `scratch` is a reusable buffer.
     pub fn quorum_reached<V: Ord + Copy>(

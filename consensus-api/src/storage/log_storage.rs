@@ -4,11 +4,12 @@ use std::ops::Range;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use crate::health::Findings;
 use crate::{
-    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, Repair, SnapshotStorage, StopRecord,
-    StorageError, StoreId, WriteSeq,
+    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, Note, Repair, SnapshotStorage,
+    StopRecord, StorageError, StoreId, WriteSeq,
 };
 
 /// The result of [`LogStorage::attach`]: the state of the log after recovery.
@@ -72,7 +73,9 @@ impl DiskSpace {
 ///    retried. Every later call fails.
 /// 4. **A torn write is not corruption.** A torn tail that was never acknowledged is truncated and
 ///    reported in [`Recovered::warnings`], and the node starts. Corruption of acknowledged data is
-///    never truncated: it is an error that names the file, the offset and the indices.
+///    never truncated: it is an error that names the file, the offset and the indices. A storage that
+///    cannot tell the two apart for its last entries truncates them, and reports them in
+///    [`LogSummary::lost_tail`].
 /// 5. **Attached.** The log of another cluster, node or engine is rejected. Nothing is read or
 ///    written before [`attach`](Self::attach), which is called once.
 /// 6. **Ordered.** Batches take effect in the order of [`submit`](Self::submit), and are reported
@@ -82,7 +85,8 @@ impl DiskSpace {
 /// 8. **Compacted stays compacted.** A compacted prefix never reappears.
 ///
 /// A wrapper around a storage must also forward [`check_health`](Self::check_health),
-/// [`needed_repair`](Self::needed_repair) and the snapshot storage's `reports_damage`.
+/// [`needed_repair`](Self::needed_repair), [`keep_note`](Self::keep_note),
+/// [`peer_states`](Self::peer_states) and the snapshot storage's `reports_damage`.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a log storage",
     note = "give the builder one with `.storage(...)`: `FileLog`, `MemoryLog`, or `Simple` around a `SimpleLog` of your own"
@@ -165,6 +169,18 @@ pub trait LogStorage: Send + 'static {
     fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
         let _ = record;
         None
+    }
+
+    /// Keeps a note beside the log. Must not block. The note should be durable within about a
+    /// second, and when the log is dropped. The default keeps nothing.
+    fn keep_note(&mut self, note: Note) {
+        let _ = note;
+    }
+
+    /// Returns the last [`Note::PeerStates`], also of an earlier run. Called after
+    /// [`attach`](Self::attach). The default returns no bytes.
+    fn peer_states(&self) -> Bytes {
+        Bytes::new()
     }
 
     /// Returns a reader that is independent of the writer. Must be cheap. Called after

@@ -2,6 +2,7 @@
 
 pub(crate) mod group_storage;
 pub(crate) mod log_storage;
+pub(crate) mod lost_tail;
 pub(crate) mod repair;
 pub(crate) mod simple_log;
 pub(crate) mod snapshot_storage;

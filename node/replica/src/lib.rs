@@ -44,6 +44,7 @@ mod leadership;
 mod log;
 mod log_field;
 mod log_time;
+mod lost_tail;
 mod members;
 mod message;
 mod origin;

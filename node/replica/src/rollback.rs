@@ -1,8 +1,9 @@
 //! [`RollbackGuard`]: detects that a member runs on an older state of its disk, from what the other
 //! members have seen.
 //!
-//! Votes, promises and acknowledgements assert a [`DurableState`]. Each node keeps, in memory, the
-//! highest state that it has seen of each peer's store. Each node also knows its own [`History`].
+//! Votes, promises and acknowledgements assert a [`DurableState`]. Each node keeps the highest
+//! state that it has seen of each peer's store, and stores those states beside its log. Each node
+//! also knows its own [`History`].
 //!
 //! 1. A node sends its history before its first engine message on a connection. A leader
 //!    acknowledges no entries, so it repeats its history while its log grows.
@@ -21,11 +22,12 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::health::{Condition, ProblemKind};
 use quorate_consensus_api::{
-    DurableState, Engine, Index, LogTime, Membership, Message, NodeId, Role, StartError, StoreId,
-    Time, Wire,
+    DurableState, Engine, Index, LogTime, LostTail, Membership, Message, NodeId, Note, Role,
+    StartError, StoreId, Time, Wire,
 };
 
 use crate::context::Context;
+use crate::context::outputs::Action;
 use crate::health::Problem;
 use crate::log::LogState;
 use crate::message::attachment::Attachment;
@@ -43,6 +45,10 @@ pub(crate) struct RollbackGuard {
     peers: BTreeMap<NodeId, ObservedPeer>,
     /// The peer that has proved that this node's disk was rolled back.
     witness: Option<NodeId>,
+    /// Whether a seen state has risen since the states were last stored.
+    has_unstored: bool,
+    /// The earliest time at which the states are stored again.
+    next_store: Time,
 }
 
 /// The states of a store that one incarnation of its node accounts for.
@@ -54,6 +60,8 @@ struct History {
     /// are zero until it asserts such a state.
     first: DurableState,
     last: DurableState,
+    /// The highest state that the node may have lost with the tail of its log, or zero.
+    lost: DurableState,
 }
 
 /// The rollback state for one peer.
@@ -73,10 +81,40 @@ struct ObservedPeer {
     report_at: Time,
 }
 
+impl ObservedPeer {
+    /// Records that the peer has asserted `state`. Returns whether that raises the seen state.
+    #[inline]
+    fn see(&mut self, state: DurableState) -> bool {
+        let is_higher = state > self.seen;
+        self.seen = self.seen.max(state);
+        is_higher
+    }
+
+    /// Returns the highest state that the peer may have lost with the tail of its log, and may
+    /// receive again. That is zero for the leader that has counted those entries, because a match
+    /// index never decreases.
+    fn recoverable(&self, cx: &Context) -> DurableState {
+        let status = cx.engine_status;
+        if status.role == Role::Leader && status.generation.round == self.seen.generation.round {
+            DurableState::default()
+        } else {
+            self.seen
+        }
+    }
+
+    /// Sends the seen state to its owner `to`.
+    fn send_seen(&self, to: NodeId, cx: &mut Context) {
+        send_states(to, self.store, &[self.seen, self.recoverable(cx)], cx);
+    }
+}
+
 impl History {
-    /// Returns whether this incarnation has recovered or asserted `state`.
-    fn explains(&self, state: DurableState) -> bool {
-        state <= self.recovered || (self.first..=self.last).contains(&state)
+    /// Returns whether this incarnation has recovered or asserted `state`, or knows that it may
+    /// have lost it. The witness accepts such a loss up to `recoverable`.
+    fn explains(&self, state: DurableState, recoverable: DurableState) -> bool {
+        state <= self.recovered
+            || (self.first..=self.last).contains(&state)
+            || state <= self.lost.min(recoverable)
     }
 
     /// Extends the history to include `state`.
@@ -95,12 +133,19 @@ impl History {
 impl RollbackGuard {
     /// Returns a guard for the recovered `engine`. `restored` is the last index of the newest
     /// snapshot, which the log may not record yet.
-    pub(crate) fn new(engine: &impl Engine, store: StoreId, restored: Index) -> Self {
+    pub(crate) fn new(
+        engine: &impl Engine,
+        store: StoreId,
+        restored: Index,
+        lost_tail: Option<LostTail>,
+    ) -> Self {
         let history = match engine.recovered_state() {
             Some(state) if store != StoreId::default() => Some(History {
                 recovered: DurableState::new(state.generation, state.index.max(restored)),
                 first: DurableState::default(),
                 last: DurableState::default(),
+                lost: lost_tail
+                    .map_or_default(|tail| DurableState::new(state.generation, tail.last)),
             }),
             _ => None,
         };
@@ -108,7 +153,48 @@ impl RollbackGuard {
             history,
             peers: BTreeMap::default(),
             witness: None,
+            has_unstored: false,
+            next_store: Time::ZERO,
         }
+    }
+
+    /// Restores the states that an earlier incarnation has stored.
+    pub(crate) fn restore(&mut self, mut states: Bytes) {
+        let stored = Vec::<(NodeId, (StoreId, DurableState))>::take(&mut states);
+        for (node, (store, seen)) in stored.unwrap_or_default() {
+            let peer = ObservedPeer {
+                store,
+                seen,
+                ..ObservedPeer::default()
+            };
+            self.peers.entry(node).or_insert(peer);
+        }
+    }
+
+    /// Returns the time at which [`store`](Self::store) is due.
+    #[inline]
+    pub(crate) const fn store_at(&self) -> Time {
+        if self.has_unstored {
+            self.next_store
+        } else {
+            Time::MAX
+        }
+    }
+
+    /// Passes the seen states to the storage, if any has risen.
+    #[cold]
+    pub(crate) fn store(&mut self, cx: &mut Context) {
+        if !std::mem::take(&mut self.has_unstored) {
+            return;
+        }
+        self.next_store = cx.now + cx.config.election_timeout_min;
+        let peers = self.peers.iter();
+        let states = peers.map(|(node, peer)| (*node, (peer.store, peer.seen)));
+        let mut out = BytesMut::new();
+        states.collect::<Vec<_>>().put(&mut out);
+        // A storage keeps each group's note in memory, so avoid unused capacity.
+        let note = Note::PeerStates(Bytes::copy_from_slice(&out));
+        cx.actions.push(Action::KeepNote(note));
     }
 
     /// Schedules sending the history again, because frames to `peer` may have been lost.
@@ -126,7 +212,7 @@ impl RollbackGuard {
             .get(&peer)
             .filter(|known| known.seen != DurableState::default())
         {
-            send_states(peer, known.store, &[known.seen], cx);
+            known.send_seen(peer, cx);
         }
     }
 
@@ -174,14 +260,11 @@ impl RollbackGuard {
         let now = cx.now;
         let peer = self.peer_with_store(from, store, engine);
         if now < peer.suspected_until {
-            let seen = peer.seen;
-            send_states(from, store, &[seen], cx);
+            peer.send_seen(from, cx);
             return false;
         }
         peer.suspected_until = Time::ZERO;
-        if let Some(state) = message.asserts() {
-            peer.seen = peer.seen.max(state);
-        }
+        self.has_unstored |= message.asserts().is_some_and(|state| peer.see(state));
         true
     }
 
@@ -195,7 +278,8 @@ impl RollbackGuard {
         engine: &impl Engine,
         cx: &mut Context,
     ) {
-        let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
+        let from_body = &mut body.into_bytes();
+        let Some([recovered, first, last]) = decode_states(from_body) else {
             return cx.warn(format!("node {from} sent an invalid history of its disk"));
         };
         let suspected_until = cx.now + cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
@@ -204,14 +288,14 @@ impl RollbackGuard {
             recovered,
             first,
             last,
+            lost: DurableState::take(from_body).unwrap_or_default(),
         };
-        if history.explains(peer.seen) {
-            peer.seen = peer.seen.max(last);
+        if history.explains(peer.seen, peer.recoverable(cx)) {
             peer.suspected_until = Time::ZERO;
+            self.has_unstored |= peer.see(last);
         } else {
             peer.suspected_until = suspected_until;
-            let seen = peer.seen;
-            send_states(from, store, &[seen], cx);
+            peer.send_seen(from, cx);
         }
     }
 
@@ -232,13 +316,14 @@ impl RollbackGuard {
             return None;
         }
         let history = self.history?;
-        let Some([seen]) = decode_states(body.into_bytes()) else {
+        let from_body = &mut body.into_bytes();
+        let Some([seen]) = decode_states(from_body) else {
             cx.warn(format!(
                 "node {peer} sent an invalid state of this node's disk"
             ));
             return None;
         };
-        if history.explains(seen) {
+        if history.explains(seen, DurableState::take(from_body).unwrap_or_default()) {
             self.send_history(peer, engine, log, cx);
             return None;
         }
@@ -328,7 +413,7 @@ impl RollbackGuard {
             history.recovered.max(history.last).generation,
             commit,
         ));
-        let states = [history.recovered, history.first, history.last];
+        let states = [history.recovered, history.first, history.last, history.lost];
         send_states(to, cx.identity.store, &states, cx);
         // A host has too many groups to add a message for each heartbeat.
         let timing = cx.config.timing();
@@ -389,11 +474,11 @@ fn send_states(to: NodeId, store: StoreId, states: &[DurableState], cx: &mut Con
     );
 }
 
-/// Decodes `N` states. Ignores the bytes that a later release may append.
-fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
+/// Decodes `N` states from the front of `body`. A later release may append further bytes.
+fn decode_states<const N: usize>(body: &mut Bytes) -> Option<[DurableState; N]> {
     let mut states = [DurableState::default(); N];
     for state in &mut states {
-        *state = DurableState::take(&mut body).ok()?;
+        *state = DurableState::take(body).ok()?;
     }
     Some(states)
 }
@@ -446,7 +531,7 @@ mod tests {
     fn states_decode_from_golden_bytes_with_further_bytes() {
         let state = DurableState::new(Generation::new(7, NodeId(2)), Index(5));
         let body = hex("0700000000000000 0200000000000000 0500000000000000 ff");
-        assert_eq!(decode_states(body.clone()), Some([state]));
-        assert_eq!(decode_states::<2>(body), None);
+        assert_eq!(decode_states(&mut body.clone()), Some([state]));
+        assert_eq!(decode_states::<2>(&mut body.clone()), None);
     }
 }

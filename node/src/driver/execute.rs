@@ -121,6 +121,7 @@ impl<E: Engine> Driver<E> {
                     self.transport.suggest_address(node, &address);
                 }
                 Action::SetStore(node, store) => self.transport.set_store(node, store),
+                Action::KeepNote(note) => self.log.keep_note(note),
                 Action::Load(load) => {
                     let reader = self.log.reader();
                     self.inputs.load(Box::pin(async move {

@@ -155,6 +155,7 @@ impl<E: Engine> Driver<E> {
         let batcher = Batcher::new(replica.config().batch_delay_max);
         let now = clock.now();
         replica.observe_stages(ProposalTicket::enter, ReadTicket::enter);
+        replica.restore_peer_states(log.peer_states());
         replica.enable_health_checks(now);
         replica.set_send_bytes_max(transport.send_bytes_max());
         let bases_from = replica.bases_from();

@@ -19,7 +19,10 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) {
         // A proposer sends itself only its own phase 1 report, read from its log.
-        let own_report = matches!(message.body, Body::Promise { .. });
+        let own_report = matches!(
+            message.body,
+            Body::Promise { .. } | Body::TornPromise { .. }
+        );
         if from == self.node && !own_report {
             return;
         }
@@ -53,12 +56,21 @@ impl MultiPaxos {
                 accepted,
                 commit,
                 last,
+            }
+            | Body::TornPromise {
+                from: slot,
+                upto,
+                accepted,
+                commit,
+                last,
+                ..
             } => {
                 let part = ReportPart {
                     from: slot,
                     upto,
                     accepted,
                     last,
+                    tail: message.body.lost_tail(),
                 };
                 self.on_promise(from, ballot, part, commit, entries);
                 self.on_peer_commit(from, commit, effects);

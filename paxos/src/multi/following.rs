@@ -99,26 +99,17 @@ impl MultiPaxos {
     /// contains the commit index.
     pub(super) fn report(&self, from: Index) -> ReportPart {
         let from = from.max(self.reported_commit().next());
-        let last = self.log.last();
-        match self.log.run_from(from) {
-            Some(run) if run.first <= from => ReportPart {
-                from,
-                upto: run.last,
-                accepted: run.generation,
-                last,
-            },
-            Some(run) => ReportPart {
-                from,
-                upto: run.first.prev(),
-                accepted: Generation::ZERO,
-                last,
-            },
-            None => ReportPart {
-                from,
-                upto: LAST_SLOT,
-                accepted: Generation::ZERO,
-                last,
-            },
+        let (upto, accepted) = match self.log.run_from(from) {
+            Some(run) if run.first <= from => (run.last, run.generation),
+            Some(run) => (run.first.prev(), Generation::ZERO),
+            None => (LAST_SLOT, Generation::ZERO),
+        };
+        ReportPart {
+            from,
+            upto,
+            accepted,
+            last: self.log.last(),
+            tail: self.log.lost_tail(self.commit),
         }
     }
 
@@ -128,18 +119,27 @@ impl MultiPaxos {
             upto,
             accepted,
             last,
+            tail,
         } = part;
         let commit = self.reported_commit();
-        Message {
-            ballot,
-            body: Body::Promise {
+        let body = match tail {
+            None => Body::Promise {
                 from,
                 upto,
                 accepted,
                 commit,
                 last,
             },
-        }
+            Some(tail) => Body::TornPromise {
+                from,
+                upto,
+                accepted,
+                commit,
+                last,
+                tail,
+            },
+        };
+        Message { ballot, body }
     }
 
     /// Returns the commit index to send with a promise.

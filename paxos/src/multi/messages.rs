@@ -1,7 +1,9 @@
 //! [`Message`]: the messages between members, and their encoding.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as _, wire};
+use quorate_consensus_api::{
+    DurableState, Generation, Index, Lane, LostTail, MessageError, Wire as _, wire,
+};
 use quorate_engine::ReadRound;
 
 use crate::quorum_config::QuorumConfig;
@@ -77,6 +79,21 @@ pub enum Body {
         /// The highest slot in which the sender has accepted a value.
         last: Index,
     },
+    /// A [`Promise`](Self::Promise) of a member whose report may lack acknowledged values.
+    TornPromise {
+        /// The first slot of this part of the report.
+        from: Index,
+        /// In a message without entries, the last slot of the empty range.
+        upto: Index,
+        /// In a message with entries, the ballot at which all the entries were accepted.
+        accepted: Generation,
+        /// The sender's commit index.
+        commit: Index,
+        /// The highest slot in which the sender still has a value.
+        last: Index,
+        /// The values that the sender may have lost.
+        tail: LostTail,
+    },
     /// Rejects a request, because the sender has promised a higher ballot.
     Nack {
         /// The ballot that the sender has promised.
@@ -139,12 +156,23 @@ pub enum Body {
 /// unbounded write. As entries, these slots take 1.1 MiB.
 pub const NOOPS_MAX: u64 = 16_384;
 
+impl Body {
+    /// Returns the lost tail that the message carries, if any.
+    pub(super) const fn lost_tail(&self) -> Option<LostTail> {
+        match self {
+            Self::TornPromise { tail, .. } => Some(*tail),
+            _ => None,
+        }
+    }
+}
+
 impl quorate_consensus_api::Message for Message {
     fn lane(&self) -> Lane {
         match self.body {
             Body::Accept(_)
             | Body::AcceptNoops { .. }
             | Body::Promise { .. }
+            | Body::TornPromise { .. }
             | Body::Learn { .. } => Lane::Data,
             _ => Lane::Control,
         }
@@ -156,6 +184,7 @@ impl quorate_consensus_api::Message for Message {
             Body::Accepted { last, .. } => Some(DurableState::new(self.ballot, last)),
             Body::Prepare { .. }
             | Body::Promise { .. }
+            | Body::TornPromise { .. }
             | Body::Accept(_)
             | Body::AcceptNoops { .. } => Some(DurableState::new(self.ballot, Index::ZERO)),
             _ => None,
@@ -192,4 +221,5 @@ wire!(Message { ballot } Body {
     12 => Learn { commit },
     13 => TakeOver {},
     14 => AcceptNoops { tidings, first, last },
+    15 => TornPromise { from, upto, accepted, commit, last, tail },
 });

@@ -216,7 +216,7 @@ impl Engine for MultiPaxos {
             Body::Prepare { .. } => self.leads(message.ballot),
             // Once a higher ballot is promised, its proposer relies on the report that came with
             // that promise.
-            Body::Promise { .. } | Body::Accepted { .. } => {
+            Body::Promise { .. } | Body::TornPromise { .. } | Body::Accepted { .. } => {
                 message.ballot == self.acceptor.promised()
             }
             _ => true,
@@ -343,6 +343,10 @@ impl Engine for MultiPaxos {
         if is_following && self.acceptor.promised().node == member && self.lease.is_none() {
             self.timers.record_leader_down(now);
         }
+    }
+
+    fn forget_lost_tail(&mut self) {
+        self.log.forget_lost_tail();
     }
 
     fn record_applied(&mut self, member: NodeId, applied: Index) {

@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::{After, Effects, Entry, Generation, Index, NodeId};
+use quorate_consensus_api::quorum::Vote;
+use quorate_consensus_api::{After, Effects, Entry, Generation, Index, LostTail, NodeId};
 use quorate_mutation::mutated;
 
 use super::pending_send::ReportRequest;
@@ -43,6 +44,17 @@ struct ReportProgress {
     covered: Option<Index>,
     /// True while a request for the next part is in flight.
     is_requested: bool,
+    gap: Gap,
+}
+
+/// What a voter's report may lack, because the voter has lost its last write.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Gap {
+    None,
+    /// Values that the proposer's own report makes up for.
+    InOwnReport,
+    /// Values that the proposer may lack too.
+    Open,
 }
 
 /// One part of a phase 1 report. It covers the slots from `from` to the last attached entry, or to
@@ -55,6 +67,8 @@ pub(super) struct ReportPart {
     pub(super) accepted: Generation,
     /// The highest slot in which this voter has accepted a value.
     pub(super) last: Index,
+    /// The values that this voter may have lost.
+    pub(super) tail: Option<LostTail>,
 }
 
 impl PhaseOne {
@@ -65,6 +79,7 @@ impl PhaseOne {
             voter,
             covered: None,
             is_requested: true,
+            gap: Gap::None,
         };
         let reports = voters.into_iter().map(report).collect();
         Self {
@@ -103,6 +118,17 @@ impl PhaseOne {
             .map_or(0, |covered| covered.0)
     }
 
+    /// Returns how the report of `voter` counts for the slots up to `slot`. `node` is the proposer.
+    fn vote(&self, voter: NodeId, node: NodeId, slot: Index) -> Vote {
+        let reaches = |voter| self.covered(voter) >= slot.0;
+        match self.report(voter).map(|report| report.gap) {
+            _ if !reaches(voter) => Vote::Absent,
+            Some(Gap::None) => Vote::Intact,
+            Some(Gap::InOwnReport) if reaches(node) => Vote::Intact,
+            _ => Vote::Torn,
+        }
+    }
+
     /// Discards the promise and report of a voter whose disk was replaced.
     pub(super) fn forget(&mut self, voter: NodeId) {
         self.reports.retain(|report| report.voter != voter);
@@ -122,6 +148,7 @@ impl PhaseOne {
                         voter: *voter,
                         covered: None,
                         is_requested: false,
+                        gap: Gap::None,
                     },
                 );
             }
@@ -199,6 +226,11 @@ impl MultiPaxos {
             return; // for an earlier ballot, or for another proposer
         }
         self.record_contact(from);
+        let gap = match (part.tail, self.log.judge(part.tail, self.commit)) {
+            (None, _) => Gap::None,
+            (_, Vote::Intact) => Gap::InOwnReport,
+            _ => Gap::Open,
+        };
         let known = self.commit.max(commit); // chosen slots need no report
         let State::Proposing(leading) = &mut self.state else {
             return;
@@ -217,7 +249,9 @@ impl MultiPaxos {
         let Some(report) = phase_one.report_mut(from) else {
             return;
         };
-        report.is_requested = false;
+        // A complete report with a gap is requested again at the next heartbeat, and not at once.
+        report.is_requested = gap == Gap::Open && report.covered == Some(LAST_SLOT);
+        report.gap = gap;
         let covered = report.covered.unwrap_or_default().max(known);
         let upto = entries.last().map_or(part.upto, |last| last.index);
         // A part that does not continue the previous part leaves the slots between uncovered.
@@ -269,13 +303,16 @@ impl MultiPaxos {
         for report in &mut phase_one.reports {
             let from = report
                 .covered
+                .filter(|covered| *covered < LAST_SLOT)
                 .unwrap_or_default()
                 .max(commit)
                 .max(next.prev())
                 .next();
             let wanted = match report.covered {
                 None => true, // the voter has not promised yet
-                Some(covered) => covered < LAST_SLOT && from <= end && (!is_full || from <= next),
+                // The voter may have caught up since, or an operator may have accepted its loss.
+                Some(LAST_SLOT) => report.gap == Gap::Open,
+                Some(_) => from <= end && (!is_full || from <= next),
             };
             if !wanted || report.is_requested {
                 continue;
@@ -351,7 +388,7 @@ impl MultiPaxos {
     fn fill_open_slots(&mut self, effects: &mut Effects<Message>) {
         loop {
             let commit = self.commit;
-            let quorums = self.quorums;
+            let (node, quorums) = (self.node, self.quorums);
             let State::Proposing(leading) = &mut self.state else {
                 return;
             };
@@ -392,6 +429,13 @@ impl MultiPaxos {
             let Some(covered) = covered.filter(|covered| *covered >= slot) else {
                 return;
             };
+            let is_revealed = |phase_one: &PhaseOne, upto| {
+                let vote = |voter| phase_one.vote(voter, node, upto);
+                quorums.includes_every_commit(configurations.at(slot), vote)
+            };
+            if !is_revealed(phase_one, slot) {
+                return;
+            }
             let mut adopted = phase_one.take(slot);
             if mutated("paxos/nothing-adopted") {
                 adopted = None;
@@ -400,7 +444,7 @@ impl MultiPaxos {
             is_free |= mutated("paxos/window-frees-slots") && slot > Index(*window);
             let noop = Entry::noop(Generation::ZERO, slot);
             let entry = if is_free {
-                if covered < LAST_SLOT {
+                if covered < LAST_SLOT || !is_revealed(phase_one, LAST_SLOT) {
                     return; // a free slot needs complete reports from a quorum
                 }
                 let free_upto = configurations.last_with_same_voters(slot);

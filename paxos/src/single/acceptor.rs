@@ -31,10 +31,19 @@ impl Paxos {
         }
         self.promise(ballot, effects);
         let accepted = self.log.ballot_at(slot).unwrap_or_default();
-        let body = Body::Promise {
-            slot,
-            accepted,
-            last: self.log.last(),
+        let last = self.log.last();
+        let body = match self.log.lost_tail(self.commit) {
+            None => Body::Promise {
+                slot,
+                accepted,
+                last,
+            },
+            Some(tail) => Body::TornPromise {
+                slot,
+                accepted,
+                last,
+                tail,
+            },
         };
         let after = self.acceptor.unsynced().map_or(After::Now, After::Durable);
         effects.send(from, after, self.message(ballot, body));

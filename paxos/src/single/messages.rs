@@ -1,7 +1,9 @@
 //! [`Message`]: the messages between members, and their encoding.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::{DurableState, Generation, Index, Lane, MessageError, Wire as _, wire};
+use quorate_consensus_api::{
+    DurableState, Generation, Index, Lane, LostTail, MessageError, Wire as _, wire,
+};
 
 use crate::quorum::Quorums;
 
@@ -49,6 +51,17 @@ pub enum Body {
         /// The highest slot in which the sender has accepted a value.
         last: Index,
     },
+    /// A [`Promise`](Self::Promise) of a member that may have lost acknowledged values.
+    TornPromise {
+        /// The slot of the request.
+        slot: Index,
+        /// The ballot of the value that the sender still has in `slot`, or zero.
+        accepted: Generation,
+        /// The highest slot in which the sender still has a value.
+        last: Index,
+        /// The values that the sender may have lost.
+        tail: LostTail,
+    },
     /// Rejects a request, because the sender has promised a higher ballot.
     Nack {
         /// The ballot that the sender has promised.
@@ -95,6 +108,17 @@ pub enum Body {
         /// The sender's commit index.
         commit: Index,
     },
+    /// A [`Polled`](Self::Polled) of a member that may have lost acknowledged values.
+    TornPolled {
+        /// The id from the request.
+        round: PollRound,
+        /// The highest slot in which the sender still has a value, or that it knows to be chosen.
+        last: Index,
+        /// The sender's commit index.
+        commit: Index,
+        /// The values that the sender may have lost.
+        tail: LostTail,
+    },
     /// Announces the sender's commit index.
     Status {
         /// The sender's commit index. The sender knows the memberships up to it durably.
@@ -113,6 +137,16 @@ pub enum Body {
     },
 }
 
+impl Body {
+    /// Returns the lost tail that the message carries, if any.
+    pub(super) const fn lost_tail(&self) -> Option<LostTail> {
+        match self {
+            Self::TornPromise { tail, .. } | Self::TornPolled { tail, .. } => Some(*tail),
+            _ => None,
+        }
+    }
+}
+
 impl quorate_consensus_api::Message for Message {
     fn lane(&self) -> Lane {
         match self.body {
@@ -125,7 +159,7 @@ impl quorate_consensus_api::Message for Message {
     fn asserts(&self) -> Option<DurableState> {
         match self.body {
             Body::Accepted { slot } => Some(DurableState::new(self.ballot, slot)),
-            Body::Prepare { .. } | Body::Promise { .. } => {
+            Body::Prepare { .. } | Body::Promise { .. } | Body::TornPromise { .. } => {
                 Some(DurableState::new(self.ballot, Index::ZERO))
             }
             _ => None,
@@ -157,4 +191,6 @@ wire!(Message { ballot, quorums } Body {
     11 => Status { commit },
     12 => Ask { from },
     13 => Learn { commit },
+    14 => TornPromise { slot, accepted, last, tail },
+    15 => TornPolled { round, last, commit, tail },
 });

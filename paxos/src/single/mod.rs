@@ -194,7 +194,7 @@ impl Engine for Paxos {
                 .is_some_and(|attempt| attempt.ballot == message.ballot),
             // Once a higher ballot is promised, its proposer relies on the report that came with
             // that promise.
-            Body::Promise { .. } | Body::Accepted { .. } => {
+            Body::Promise { .. } | Body::TornPromise { .. } | Body::Accepted { .. } => {
                 message.ballot == self.acceptor.promised()
             }
             _ => true,
@@ -252,6 +252,10 @@ impl Engine for Paxos {
 
     fn record_entry_in_transit(&mut self, index: Index) {
         self.in_transit = index;
+    }
+
+    fn forget_lost_tail(&mut self) {
+        self.log.forget_lost_tail();
     }
 
     fn record_applied(&mut self, member: NodeId, applied: Index) {
@@ -355,6 +359,12 @@ impl Paxos {
                 slot,
                 accepted,
                 last,
+            }
+            | Body::TornPromise {
+                slot,
+                accepted,
+                last,
+                ..
             } => {
                 self.on_promise(
                     ballot,
@@ -363,6 +373,7 @@ impl Paxos {
                         voter: from,
                         accepted,
                         last,
+                        vote: self.log.judge(message.body.lost_tail(), self.commit),
                     },
                     effects,
                 );
@@ -388,8 +399,14 @@ impl Paxos {
                 round,
                 last,
                 commit,
+            }
+            | Body::TornPolled {
+                round,
+                last,
+                commit,
+                ..
             } => {
-                self.on_polled(from, round, last);
+                self.on_polled(from, round, last, message.body.lost_tail());
                 self.on_peer_commit(from, commit, effects);
             }
             Body::Status { commit } => {

@@ -8,6 +8,7 @@
 //! A large value may travel for much longer than any backoff. So no member starts a ballot, or
 //! gives up a fetch, while such a value is in transit for an open slot.
 
+use quorate_consensus_api::quorum::Vote;
 use quorate_consensus_api::{
     After, Effects, Engine, Entry, EntryKind, Generation, Index, NodeId, Outcome, ProposalId,
     Refusal, Time, WriteSeq,
@@ -49,6 +50,8 @@ pub(super) struct Promised {
     pub(super) accepted: Generation,
     /// The highest slot in which the voter has accepted a value.
     pub(super) last: Index,
+    /// Whether the voter may have lost a value that the proposer lacks too.
+    pub(super) vote: Vote,
 }
 
 /// A request for the value that member `from` accepted at ballot `accepted`.
@@ -80,6 +83,12 @@ pub(super) struct HeldBallot {
 
 /// Number of fetch requests without a response after which the proposer abandons the attempt.
 const FETCHES_MAX: u32 = 2;
+
+/// Returns how the promise of `voter` counts.
+fn vote_of(voter: NodeId, promises: &[Promised]) -> Vote {
+    let promise = promises.iter().find(|promise| promise.voter == voter);
+    promise.map_or(Vote::Absent, |promise| promise.vote)
+}
 
 impl Paxos {
     /// Accepts a value to get chosen in some slot. The node batches the commands that arrive
@@ -197,9 +206,10 @@ impl Paxos {
         };
         let message = self.message(*ballot, Body::Prepare { slot: *slot });
         let after = self.acceptor.unsynced().map_or(After::Now, After::Durable);
+        // A torn voter is asked again, because an operator may have accepted its loss.
         for voter in self
             .other_voters()
-            .filter(|voter| !promises.iter().any(|promise| promise.voter == *voter))
+            .filter(|voter| vote_of(*voter, promises) != Vote::Intact)
         {
             effects.send(voter, after, message);
         }
@@ -223,7 +233,8 @@ impl Paxos {
         let Stage::Preparing(promises) = &mut attempt.stage else {
             return;
         };
-        if !promises.iter().any(|known| known.voter == promise.voter) {
+        if vote_of(promise.voter, promises) != Vote::Intact {
+            promises.retain(|known| known.voter != promise.voter);
             promises.push(promise);
         }
         self.count_promises(effects);
@@ -243,16 +254,21 @@ impl Paxos {
         };
         let ballot = *ballot;
         let slot = *slot;
-        let own_is_durable = self.acceptor.unsynced().is_none();
-        let promised = |voter| {
-            let has_promised = promises.iter().any(|promise| promise.voter == voter);
+        let own_vote = match self.acceptor.unsynced() {
+            None => self.log.own_vote(self.commit),
+            Some(_) => Vote::Absent,
+        };
+        let vote = |voter| {
             if voter == self.node {
-                own_is_durable
+                own_vote
             } else {
-                has_promised
+                vote_of(voter, promises)
             }
         };
-        if !self.quorums.holds(Phase::One, &self.membership, promised) {
+        let promised = |voter| vote(voter) != Vote::Absent;
+        if !self.quorums.holds(Phase::One, &self.membership, promised)
+            || !self.quorums.includes_every_commit(&self.membership, vote)
+        {
             return;
         }
         let accepted = self.log.ballot_at(slot).unwrap_or_default();
@@ -260,6 +276,7 @@ impl Paxos {
             voter: self.node,
             accepted,
             last: self.log.last(),
+            vote: own_vote,
         };
         let all = || promises.iter().copied().chain([own_promise]);
         let last = all().map(|promise| promise.last).fold(slot, Index::max);

@@ -11,7 +11,10 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
-use quorate_consensus_api::{After, Effects, Index, NodeId, ReadId, Refusal, Time, UnhashedTime};
+use quorate_consensus_api::quorum::Vote;
+use quorate_consensus_api::{
+    After, Effects, Index, LostTail, NodeId, ReadId, Refusal, Time, UnhashedTime,
+};
 use quorate_mutation::mutated;
 
 use super::membership::Rights;
@@ -50,6 +53,8 @@ struct Poll {
     read: ReadId,
     since: UnhashedTime,
     responders: Vec<NodeId>,
+    /// The responders that may have lost a value which this member lacks too.
+    torn: Vec<NodeId>,
     last: Index,
 }
 
@@ -127,11 +132,13 @@ impl Paxos {
             return effects.reads.push((read, Err(Refusal::NotLeader)));
         }
         let last = self.log.last().max(self.commit);
+        let is_torn = self.log.own_vote(self.commit) == Vote::Torn;
         self.reads.polls += 1;
         self.reads.polling.push_back(Poll {
             read,
             since,
             responders: vec![self.node],
+            torn: Vec::from_iter(is_torn.then_some(self.node)),
             last,
         });
     }
@@ -164,16 +171,34 @@ impl Paxos {
         }
         let last = self.log.last().max(self.commit);
         let commit = self.commit;
-        let body = Body::Polled {
-            round,
-            last,
-            commit,
+        let body = match self.log.lost_tail(commit) {
+            None => Body::Polled {
+                round,
+                last,
+                commit,
+            },
+            Some(tail) => Body::TornPolled {
+                round,
+                last,
+                commit,
+                tail,
+            },
         };
         effects.send(from, After::Now, self.message(super::NO_BALLOT, body));
     }
 
     /// Counts a response for the poll `round`, and for all earlier polls in flight.
-    pub(super) fn on_polled(&mut self, from: NodeId, round: PollRound, last: Index) {
+    pub(super) fn on_polled(
+        &mut self,
+        from: NodeId,
+        round: PollRound,
+        mut last: Index,
+        tail: Option<LostTail>,
+    ) {
+        let is_torn = self.log.judge(tail, self.commit) == Vote::Torn;
+        if let Some(tail) = tail.filter(|_| !is_torn) {
+            last = last.max(tail.last.min(self.log.last()));
+        }
         // This number is huge for a poll of an earlier incarnation.
         let newer_polls =
             usize::try_from(self.reads.round().0.wrapping_sub(round.0)).unwrap_or(usize::MAX);
@@ -181,6 +206,7 @@ impl Paxos {
         let polls = self.reads.polling.range_mut(..answered).rev();
         for poll in polls.take_while(|poll| !poll.responders.contains(&from)) {
             poll.responders.push(from);
+            poll.torn.extend(is_torn.then_some(from));
             if !mutated("paxos/single-read-of-what-is-known") {
                 poll.last = poll.last.max(last);
             }
@@ -194,14 +220,21 @@ impl Paxos {
             read,
             since,
             ref responders,
+            ref torn,
             last,
         }) = self.reads.polling.front()
         {
             let responders = |voter| responders.contains(&voter);
+            let vote = |voter| match voter {
+                _ if torn.contains(&voter) => Vote::Torn,
+                _ if responders(voter) => Vote::Intact,
+                _ => Vote::Absent,
+            };
             // Always require a majority too: a minority that was misconfigured with smaller quorums
             // could miss what the other members decide.
             if !self.quorums.holds(Phase::One, &self.membership, responders)
                 || !self.membership.quorum_holds(responders)
+                || !self.quorums.includes_every_commit(&self.membership, vote)
             {
                 return;
             }

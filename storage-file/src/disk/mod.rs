@@ -76,6 +76,12 @@ pub trait Folder: Send + Sync + 'static {
         false
     }
 
+    /// Returns an ID that changes whenever unsynced writes may have been lost, such as the boot ID
+    /// of the operating system. The default implementation returns `None`, which means unknown.
+    fn boot(&self) -> Option<u128> {
+        None
+    }
+
     /// Returns a random number, for store IDs and checksum salts.
     fn random(&self) -> io::Result<u128>;
 }
@@ -330,6 +336,11 @@ impl Folder for RealFolder {
 
     fn is_real(&self) -> bool {
         true
+    }
+
+    fn boot(&self) -> Option<u128> {
+        let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        u128::from_str_radix(&id.trim().replace('-', ""), 16).ok()
     }
 
     fn random(&self) -> io::Result<u128> {

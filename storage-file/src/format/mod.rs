@@ -15,3 +15,4 @@ pub(crate) mod identity;
 pub(crate) mod operation;
 pub(crate) mod segment;
 pub(crate) mod stop_file;
+pub(crate) mod synced;

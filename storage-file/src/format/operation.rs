@@ -488,12 +488,13 @@ fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, DecodeError> {
 pub(crate) struct EntryIndices {
     pub(crate) first: Index,
     pub(crate) last: Index,
+    pub(crate) generation: Generation,
     /// Length of the operation in bytes, including header and padding.
     pub(crate) op_bytes: usize,
 }
 
 /// Identifies the entries of the operation at the front of `bytes`, even if their bodies are
-/// damaged. Used to name the affected entries in an error.
+/// damaged.
 ///
 /// The caller tries every aligned offset, in bytes that a client may have chosen, so only the
 /// header is verified.
@@ -507,6 +508,7 @@ pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<EntryIndices> {
     Some(EntryIndices {
         first: first.index,
         last: Index(last),
+        generation: first.generation,
         op_bytes: header.padded_len(),
     })
 }

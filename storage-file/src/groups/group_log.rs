@@ -4,9 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StopRecord,
+    Batch, DiskSpace, Identity, LogStorage, Note, Recovered, Repair, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
 };
 
@@ -63,17 +64,15 @@ impl LogStorage for GroupLog {
 
     fn attach(&mut self, _: &Identity) -> Result<Recovered, StorageError> {
         snapshots::remove_leftovers(&self.shared, self.id)?;
-        let summary = self
-            .shared
-            .log
-            .resources
-            .shared
+        let shared = &self.shared.log.resources.shared;
+        let mut outline = shared
             .logs()
             .get(self.id)
-            .map(|log| log.summary.clone());
+            .map_or_default(|log| log.summary.clone());
+        outline.lost_tail = shared.notes.lost_tail(self.id);
         Ok(Recovered {
             store: self.id.store(self.shared.store),
-            outline: summary.unwrap_or_default(),
+            outline,
             // The groups of the damaged store are unknown. If every group counted as lost forever,
             // such hosts could never bootstrap a new group.
             is_substitute: self.shared.is_substitute
@@ -139,6 +138,14 @@ impl LogStorage for GroupLog {
 
     fn set_stop_record(&mut self, record: Option<&StopRecord>) -> Option<String> {
         self.stop_file()?.set(record)
+    }
+
+    fn keep_note(&mut self, note: Note) {
+        self.shared.log.keep_note_of(self.id, note);
+    }
+
+    fn peer_states(&self) -> Bytes {
+        self.shared.log.resources.shared.notes.peer_states(self.id)
     }
 
     fn reader(&self) -> FileReader {

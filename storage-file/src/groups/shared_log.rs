@@ -193,7 +193,12 @@ impl SharedLog {
             match waiter {
                 Waiter::None => {}
                 Waiter::Group(progress, _) => wakers.extend(progress.waker.take()),
-                Waiter::Removal(id, done) => snapshots::remove(self, id, done),
+                Waiter::Removal(id, done) => {
+                    if let Some(id) = id {
+                        self.log.resources.shared.notes.forget(id);
+                    }
+                    snapshots::remove(self, id, done);
+                }
             }
         }
         wakers.into_iter().for_each(Waker::wake);

@@ -26,6 +26,8 @@ pub(crate) struct Contents {
     pub(crate) end: u64,
     /// Number that the batch at `end` must have.
     pub(crate) expected: u64,
+    /// Highest batch that a valid batch records as durable.
+    pub(crate) confirmed_batch: u64,
     /// Checksum of the last valid header.
     pub(crate) prev_checksum: u32,
     /// Reason why the batch at `end` is invalid, if the scan tried to read that batch.
@@ -99,6 +101,7 @@ impl Contents {
             file_bytes: scan.file_bytes(),
             end: scan.offset,
             expected: scan.expected,
+            confirmed_batch: scan.confirmed_batch,
             prev_checksum: scan.prev_checksum,
             salvaged: if problem.is_some() {
                 scan.salvage()?

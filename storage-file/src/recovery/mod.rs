@@ -2,6 +2,7 @@
 //! how a torn write is distinguished from damage.
 
 pub(crate) mod contents;
+pub(crate) mod lost_tail;
 pub(crate) mod read_buffer;
 pub(crate) mod scan;
 
@@ -16,10 +17,11 @@ use quorate_mutation::mutated;
 
 use crate::disk::Folder;
 use crate::error::{DamageKind, DamagedLog, ReadError};
-use crate::format::batch;
 use crate::format::segment::{self, Segment};
+use crate::format::{batch, synced};
 use crate::index::logs::Logs;
 use crate::recovery::contents::Contents;
+use crate::recovery::lost_tail::LostEntries;
 
 /// Recovered state of a data directory, and the position at which writing continues.
 pub(crate) struct RecoveredLog {
@@ -50,6 +52,8 @@ pub(crate) struct LastSegment {
     pub(crate) next_batch: u64,
     /// True if a torn batch follows `end`.
     pub(crate) is_torn: bool,
+    /// The entries after `end` that the node may have acknowledged.
+    pub(crate) lost: LostEntries,
     /// True if any batch in the segment has operations. If not, a crash may have torn off the
     /// segment's checkpoint: the first batch, which repeats all state except entries.
     pub(crate) has_operations: bool,
@@ -90,7 +94,11 @@ pub(crate) fn recover(
             let summary = &logs.first.summary;
             match next {
                 Some(next) => check_finished(&contents, segment, next, summary)?,
-                None => last_segment = Some(check_last(contents, segment, summary, &mut warnings)?),
+                None => {
+                    let synced = synced::read(directory, store);
+                    let last = check_last(contents, segment, summary, synced, &mut warnings)?;
+                    last_segment = Some(last);
+                }
             }
         }
     }
@@ -277,11 +285,13 @@ fn check_finished(
     )
 }
 
-/// Decides whether the last segment ends cleanly, is torn, or is damaged.
+/// Decides whether the last segment ends cleanly, is torn, or is damaged. `synced` is the last
+/// batch that was synced, if that is known.
 fn check_last(
     contents: Contents,
     segment: &Arc<Segment>,
     summary: &LogSummary,
+    synced: Option<u64>,
     warnings: &mut Vec<String>,
 ) -> Result<LastSegment, ReadError> {
     let (kind, problem) = match &contents.problem {
@@ -329,7 +339,18 @@ fn check_last(
         &problem,
         summary.last(),
     ));
+    // A record below the batches' own record is outdated: another release has written the log since.
+    let may_be_acknowledged = match synced.filter(|synced| *synced >= contents.confirmed_batch) {
+        Some(synced) => synced >= contents.expected,
+        None => tail.is_torn || !(tail.begins_blank || contents.is_closed),
+    };
+    let lost = if may_be_acknowledged {
+        tail.entries.clone()
+    } else {
+        LostEntries::NONE
+    };
     Ok(LastSegment {
+        lost,
         segment: segment.clone(),
         end: contents.end,
         capacity: segment.header.prepared_bytes.max(stated_bytes),
@@ -360,8 +381,8 @@ fn unclean_shutdown_warning(
     let path = segment.path.display();
     if tail.is_torn {
         return Some(format!(
-            "{path}: truncated at byte {end}: batch {expected} was being written when the node stopped and \
-             was never acknowledged ({problem}); the log ends at entry {last}"
+            "{path}: truncated at byte {end}: batch {expected}, the last write before the node stopped, \
+             is incomplete ({problem}); the log ends at entry {last}"
         ));
     }
     // An end marker consists of two empty batches that an idle or closing log writes to confirm all
@@ -374,6 +395,6 @@ fn unclean_shutdown_warning(
     }
     Some(format!(
         "{path}: the node was not shut down cleanly; its log ends at entry {last}, byte {end}, without an end marker. \
-         If batch {expected} was being written, it was never acknowledged, and is cut off"
+         If batch {expected} was being written, it is cut off"
     ))
 }

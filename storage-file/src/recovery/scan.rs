@@ -5,12 +5,13 @@
 //! writes were never reported durable, so they may be truncated. *Damage* looks the same but
 //! affects acknowledged data, which must not be truncated. Each batch records the last batch that
 //! was durable when it was written. If a later batch records the invalid batch as durable, the log
-//! is damaged.
+//! is damaged. The last write has no later batch, so the node is told of the entries that it may
+//! have lost.
 //!
 //! A recycled file still holds old batches. Their checksums have another seed and their numbers are
 //! lower, so they are never mistaken for current batches.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_consensus_api::{Index, StorageError};
 
@@ -20,6 +21,7 @@ use crate::format::batch::{self, ALIGNMENT, BatchHeader, HEADER_BYTES};
 use crate::format::decode_error::DecodeError;
 use crate::format::operation::DecodedOp;
 use crate::format::segment::{self, Segment, SegmentHeader};
+use crate::recovery::lost_tail::{self, LostEntries};
 use crate::recovery::read_buffer::{READ_BYTES, ReadBuffer};
 
 /// Reason why a scan cannot advance.
@@ -61,6 +63,8 @@ pub(crate) struct Scan<'a> {
     pub(crate) prev_checksum: u32,
     /// Number and end offset of each batch that no later batch confirms as durable.
     unconfirmed_batches: VecDeque<(u64, u64)>,
+    /// Highest batch that a valid batch records as durable.
+    pub(crate) confirmed_batch: u64,
     /// Offset up to which later batches confirm the segment as durable.
     confirmed_end: u64,
     /// Bytes read from `confirmed_end` on, if the caller wants to rewrite them.
@@ -92,6 +96,7 @@ impl<'a> Scan<'a> {
             expected,
             prev_checksum,
             unconfirmed_batches: VecDeque::new(),
+            confirmed_batch: 0,
             confirmed_end: 0,
             unconfirmed: None,
             file_pages: 0,
@@ -174,6 +179,7 @@ impl<'a> Scan<'a> {
 
     /// Updates the scan state with the header of the valid batch that was just read.
     fn record_batch(&mut self, header: &BatchHeader) {
+        self.confirmed_batch = self.confirmed_batch.max(header.durable_seq);
         let before = self.confirmed_end;
         while let Some(&(seq, end)) = self.unconfirmed_batches.front()
             && seq <= header.durable_seq
@@ -263,6 +269,8 @@ impl<'a> Scan<'a> {
         let seed = self.segment.seed;
         let file_bytes = self.file_bytes();
         let mut from = self.offset;
+        let header_bytes = self.buffer.at(from, HEADER_BYTES)?;
+        tail.begins_blank = header_bytes.iter().all(|byte| *byte == 0);
         let batch_number_limit = self
             .expected
             .saturating_add(file_bytes / HEADER_BYTES as u64);
@@ -299,7 +307,34 @@ impl<'a> Scan<'a> {
             }
             from += scanned_bytes as u64;
         }
+        if tail.is_torn {
+            tail.entries = self.identify_entries(tail.highest_seq)?;
+        }
         Ok(tail)
+    }
+
+    /// Identifies the entries from the invalid batch up to the batch `last`. That needs the headers
+    /// of all batches and operations, including the empty batch that ends a write.
+    fn identify_entries(&mut self, last: u64) -> Result<LostEntries, StorageError> {
+        let seed = self.segment.seed;
+        let mut tails = BTreeMap::new();
+        let mut offset = self.offset;
+        for seq in self.expected..=last {
+            let decoded = BatchHeader::decode(self.buffer.at(offset, HEADER_BYTES)?, seed, offset);
+            let Some((header, _)) = decoded.filter(|(header, _)| header.seq == seq) else {
+                break;
+            };
+            offset += HEADER_BYTES as u64;
+            let body = self.buffer.at(offset, header.body_bytes as usize)?;
+            if lost_tail::identify(&header, body, seed, &mut tails).is_none() {
+                break;
+            }
+            if seq == last && header.op_count == 0 {
+                return Ok(LostEntries::Known(tails));
+            }
+            offset += u64::from(header.body_bytes);
+        }
+        Ok(LostEntries::Unknown)
     }
 }
 
@@ -316,6 +351,10 @@ pub(crate) struct Tail {
     /// True if the tail has a batch header of the current segment. Other nonzero bytes may be a
     /// torn batch or stale data of a recycled file.
     pub(crate) is_torn: bool,
+    /// True if the place of the next batch header has only zeros.
+    pub(crate) begins_blank: bool,
+    /// The entries that a write in the tail may have had.
+    pub(crate) entries: LostEntries,
 }
 
 impl Tail {
@@ -328,6 +367,8 @@ impl Tail {
             file_pages: 0,
             is_blank: true,
             is_torn: false,
+            begins_blank: true,
+            entries: LostEntries::Unknown,
         }
     }
 }

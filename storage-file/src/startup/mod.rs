@@ -10,6 +10,8 @@ use quorate_consensus_api::{Identity, Recovered, StorageError};
 use self::validation::Validated;
 use crate::config::FileLogConfig;
 use crate::disk::Folder;
+use crate::format::operation::LogId;
+use crate::recovery::lost_tail::LostEntries;
 use crate::recovery::{LastSegment, RecoveredLog};
 use crate::snapshots;
 use crate::write::spare;
@@ -41,6 +43,15 @@ pub(crate) fn attach(
             path: directory.path().to_owned(),
         });
     }
+    // With an unsafe truncation, the operator has accepted the loss.
+    let is_accepted = config.confirmed.truncates(store);
+    let lost = if is_accepted {
+        &LostEntries::NONE
+    } else {
+        &last.lost
+    };
+    let notes = &resources.shared.notes;
+    notes.recover(&*directory, store, &logs, lost)?;
     resync_tail(&*directory, &last)?;
     // Keep the first spare (a preallocated, unused segment file) if it has the configured size.
     // Remove all other spares.
@@ -53,9 +64,11 @@ pub(crate) fn attach(
     let first_base = snapshots::bases::first_usable(&logs.first.summary);
     snapshots::remove_leftovers(&*directory, first_base, &resources.shared)?;
     snapshots::copy_identity(&*directory, identity, store, is_substitute)?;
+    let mut outline = logs.first.summary.clone();
+    outline.lost_tail = notes.lost_tail(LogId::FIRST);
     let recovered = Recovered {
         store,
-        outline: logs.first.summary.clone(),
+        outline,
         is_substitute,
         warnings,
     };

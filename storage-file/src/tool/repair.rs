@@ -38,6 +38,16 @@ pub enum Repair {
         #[arg(long)]
         json: bool,
     },
+    /// UNSAFE: let a node whose last write was torn vote without waiting for a lost member, which
+    /// may lose the last acknowledged writes. Only if the status reports `torn_tail`.
+    AcceptTorn {
+        /// Data directory of the log.
+        #[arg(value_name = "DIR")]
+        directory: PathBuf,
+        /// Print one JSON object instead of text.
+        #[arg(long)]
+        json: bool,
+    },
     /// Set a damaged log aside, so that the node rejoins its cluster at its next start. Leave an
     /// intact log as it is.
     Quarantine {
@@ -73,6 +83,7 @@ enum RepairOutcome {
 impl Repair {
     const fn is_json(&self) -> bool {
         let (Self::AcceptMoved { json, .. }
+        | Self::AcceptTorn { json, .. }
         | Self::Quarantine { json, .. }
         | Self::Truncate { json, .. }) = self;
         *json
@@ -82,6 +93,7 @@ impl Repair {
     pub(super) fn execute(&self) -> Result<(), StartError> {
         let outcome = match self {
             Self::AcceptMoved { directory, .. } => accept_moved(&locate(directory)?)?,
+            Self::AcceptTorn { directory, .. } => accept_torn(&locate(directory)?)?,
             Self::Quarantine { directory, .. } => quarantine(&locate(directory)?)?,
             Self::Truncate {
                 directory,
@@ -151,6 +163,48 @@ fn accept_moved(path: &Path) -> Result<RepairOutcome, StorageError> {
     }
 }
 
+/// Returns the identity with which the node of `directory` attaches its log.
+fn identity_of(directory: &dyn Folder) -> Result<Identity, StartError> {
+    let identity::Owner {
+        store,
+        node,
+        cluster,
+        engine,
+        ..
+    } = identity::owner(directory).map_err(StorageError::from)?;
+    Ok(Identity {
+        cluster: ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?,
+        node: NodeId(node),
+        // The name of an engine is static, and the process ends after this command.
+        engine: EngineName(engine.leak()),
+        store,
+        incarnation: Incarnation::default(),
+    })
+}
+
+/// Cuts a torn tail like a start, and forgets the lost tails of all logs in the directory.
+fn accept_torn(path: &Path) -> Result<RepairOutcome, StartError> {
+    let mut log = FileLog::open(path)?;
+    let directory = log.resources.directory.clone();
+    if !validation::exists(&*directory).map_err(StorageError::from)? {
+        return Err(no_log(path).into());
+    }
+    let identity = identity_of(&*directory)?;
+    log.attach_logs(&identity, true)?;
+    let node = identity.node;
+    let notes = &log.resources.shared.notes;
+    if notes.forget_lost_tails() == 0 {
+        return Ok(RepairOutcome::Unchanged(format!(
+            "Nothing was done: node {node} has lost no write that it may have acknowledged."
+        )));
+    }
+    notes.write(&*directory)?;
+    Ok(RepairOutcome::Changed(format!(
+        "Done: the vote of node {node} counts again. Start the node as usual.\n\
+         Remove the lost members from the cluster: their disks may have writes that the cluster has now lost."
+    )))
+}
+
 /// Reads the whole log, and returns the place at which data is lost, if any. Fails with any other
 /// reason for which a node refuses the log.
 fn damage(directory: &dyn Folder) -> Result<Option<DamagedLog>, StorageError> {
@@ -214,14 +268,8 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<RepairOutcome, StartE
     let Some(damage) = damage(&*directory)? else {
         return Ok(RepairOutcome::Unchanged(INTACT.to_owned()));
     };
-    let identity::Owner {
-        store,
-        node,
-        cluster,
-        engine,
-        ..
-    } = identity::owner(&*directory).map_err(StorageError::from)?;
-    let node = NodeId(node);
+    let identity = identity_of(&*directory)?;
+    let Identity { node, store, .. } = identity;
     validation::plan_truncation(&directory, &damage, store)?;
     let damage = damage.description();
     let Some(accepted) = accepted else {
@@ -237,16 +285,6 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<RepairOutcome, StartE
             format!("what may be lost was not accepted for its disk, which is store {store}");
         return Err(StartError::Log { node, problem });
     }
-    let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
-    // The name of an engine is static, and the process ends after this command.
-    let engine = EngineName(engine.leak());
-    let identity = Identity {
-        cluster,
-        node,
-        engine,
-        store,
-        incarnation: Incarnation::default(),
-    };
     drop(log);
     let config = FileLogConfig::default().confirmed(RecoveryMode::UnsafeTruncate(store));
     let last = FileLog::open_with_config(path, config)?

@@ -54,9 +54,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
         format!("\ngroup {group}: store {store}, {entries} entries up to {last}, compacted up to {compacted}")
     }));
     if found.is_torn {
-        text.push_str(
-            "\na batch at its end was being written; it was never acknowledged, and is not part of the log",
-        );
+        text.push_str("\nits last write is torn or damaged, and is not part of the log");
     }
     for warning in &found.warnings {
         text.push_str("\nthe next start will report: ");

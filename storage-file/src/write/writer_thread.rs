@@ -178,8 +178,13 @@ impl WriterCell {
     fn run_loop(&self) -> Option<()> {
         let mut planned_at = Instant::now();
         loop {
-            let (timeout, has_space) =
-                self.with_writer(|_, writer| Ok((idle_timeout(writer), writer.group().is_done())))?;
+            let (timeout, has_space) = self.with_writer(|_, writer| {
+                let timeouts = [idle_timeout(writer), writer.notes_due_in()];
+                Ok((
+                    timeouts.into_iter().flatten().min(),
+                    writer.group().is_done(),
+                ))
+            })?;
             let reason = self.queue.wait(timeout, has_space);
             self.with_writer(|_, writer| {
                 if writer.is_full() && planned_at.elapsed() >= REPLAN_INTERVAL {
@@ -187,6 +192,9 @@ impl WriterCell {
                     writer.plan_again_if_full();
                 }
                 self.write(writer)?;
+                if writer.notes_due_in() == Some(Duration::ZERO) {
+                    writer.write_notes();
+                }
                 match reason {
                     WakeReason::Batches => {
                         // The copy guard is the file that detects a restored copy of the directory.

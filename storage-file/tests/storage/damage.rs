@@ -236,7 +236,7 @@ fn last_write_damaged_is_rejected_only_after_end_marker() {
             Ok((_, recovered)) => {
                 assert!(!marked);
                 assert!(
-                    recovered.warnings[0].contains("was never acknowledged"),
+                    recovered.warnings[0].contains("the last write before"),
                     "{:?}",
                     recovered.warnings
                 );

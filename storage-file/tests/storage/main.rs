@@ -18,6 +18,7 @@ mod groups;
 mod harness;
 mod io_errors;
 mod layout;
+mod lost_tail;
 mod matrix;
 mod ownership;
 mod panics;

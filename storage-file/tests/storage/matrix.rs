@@ -327,7 +327,7 @@ fn possible_torn_tail_in_recycled_file_is_reported() {
     });
     let (_, recovered) = open(&intact_log.disk, inline_config()).unwrap();
     assert!(
-        recovered.warnings[0].contains("was being written when the node stopped"),
+        recovered.warnings[0].contains("the last write before the node stopped"),
         "{:?}",
         recovered.warnings
     );

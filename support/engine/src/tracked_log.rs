@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
+use quorate_consensus_api::quorum::Vote;
 use quorate_consensus_api::{
-    Effects, Entry, Generation, Index, Invariants, LogSummary, Membership, Op, Run, SnapshotMark,
-    Time, Timing, UnhashedTime, WriteSeq,
+    Effects, Entry, Generation, Index, Invariants, LogSummary, LostTail, Membership, Op, Run,
+    SnapshotMark, Time, Timing, UnhashedTime, WriteSeq,
 };
 use quorate_mutation::mutated;
 
@@ -125,6 +126,35 @@ impl TrackedLog {
     /// up to it.
     pub fn generation_at(&self, index: Index) -> Option<Generation> {
         self.summary.generation_at(index)
+    }
+
+    /// Returns the lost tail that this member's votes must carry. `commit` is its commit index.
+    pub fn lost_tail(&self, commit: Index) -> Option<LostTail> {
+        let tail = self.summary.lost_tail;
+        tail.filter(|tail| !tail.is_covered_by(&self.summary, commit))
+    }
+
+    /// Records that the lost tail no longer matters.
+    pub const fn forget_lost_tail(&mut self) {
+        self.summary.lost_tail = None;
+    }
+
+    /// Returns how a vote that carries `tail` counts for this member, whose commit index is
+    /// `commit`.
+    pub fn judge(&self, tail: Option<LostTail>, commit: Index) -> Vote {
+        let is_covered = |tail: LostTail| {
+            tail.is_covered_by(&self.summary, commit) || mutated("quorum/any-tail-covered")
+        };
+        if tail.is_none_or(is_covered) {
+            Vote::Intact
+        } else {
+            Vote::Torn
+        }
+    }
+
+    /// Returns how this member's own vote counts.
+    pub fn own_vote(&self, commit: Index) -> Vote {
+        self.judge(self.summary.lost_tail, commit)
     }
 
     /// Returns the index up to which the current log is durable.

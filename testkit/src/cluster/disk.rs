@@ -10,8 +10,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_consensus_api::{
-    Batch, Entry, Identity, Index, LogSummary, Recovered, SnapshotMark, StorageError, StoreId,
-    WriteSeq,
+    Batch, Entry, Identity, Index, LogSummary, LostTail, Note, Op, Recovered, SnapshotMark,
+    StorageError, StoreId, WriteSeq,
 };
 
 use super::medium::{Backing, Medium, OnMedium};
@@ -35,6 +35,16 @@ pub struct Disk {
     pub(crate) damaged: Option<DiskFault>,
     /// The durable contents of the disk that this disk replaced.
     replaced_image: Option<Image>,
+    /// The durable contents before each damage to the last write.
+    cut_images: Vec<Image>,
+    /// The first entry of the last completed write, if that write only appends entries.
+    last_append: Option<Index>,
+    /// The lost tail that a model reports at each start, until the node has caught up.
+    lost_tail: Option<LostTail>,
+    /// Whether the node has acknowledged entries of its lost tail.
+    pub(crate) lacks_acknowledged: bool,
+    /// The node's record of its peers.
+    pub(crate) peer_states: Bytes,
     /// Whether the disk reports that it replaced a lost disk. Its node then rejoins without an
     /// operator.
     pub(crate) is_substitute: bool,
@@ -67,7 +77,8 @@ impl Disk {
             let store = StoreId(
                 u128::from(identity.node.0) | u128::from(self.replaced_image.is_some()) << 64,
             );
-            let summary = self.outline().clone();
+            let mut summary = self.outline().clone();
+            summary.lost_tail = self.lost_tail;
             let is_substitute = self.is_substitute;
             return Ok(Recovered {
                 store,
@@ -102,6 +113,7 @@ impl Disk {
         }
         self.writes.durable = found;
         self.snapshot = opened.snapshot;
+        self.peer_states = opened.peer_states;
         self.damaged = None;
         Ok(Recovered {
             is_substitute: self.is_substitute,
@@ -137,9 +149,12 @@ impl Disk {
     /// Completes the oldest write in flight; on a medium, all writes that the medium reports
     /// durable. Returns the last completed write.
     pub(crate) fn finish(&mut self) -> Result<Option<WriteSeq>, StorageError> {
-        let Some((oldest, _)) = self.writes.pending.front() else {
+        let Some((oldest, batch)) = self.writes.pending.front() else {
             return Ok(None);
         };
+        let last = self.outline().last();
+        let appends = |op: &Op| matches!(op, Op::Put(entry) if entry.index > last);
+        self.last_append = batch.ops().iter().all(appends).then_some(last.next());
         let mut upto = *oldest;
         if let Some(backing) = &mut self.backing {
             match backing.perform_writes() {
@@ -176,6 +191,53 @@ impl Disk {
             self.interrupt();
         } else {
             self.writes.crash(surviving_writes);
+            self.last_append.take_if(|_| surviving_writes > 0);
+        }
+    }
+
+    /// Returns the first entry of the last write, if a model can lose that write to damage.
+    pub(crate) fn last_append(&self) -> Option<Index> {
+        let snapshot = self
+            .snapshot
+            .as_ref()
+            .map_or_default(|(mark, _)| mark.index);
+        let is_model = self.backing.is_none();
+        self.last_append
+            .filter(|first| is_model && *first > snapshot.max(self.outline().watermark))
+    }
+
+    /// Loses the [last write](Self::last_append) after a crash. If `is_identified`, the next start
+    /// knows which entries it had.
+    pub(crate) fn damage_last_write(&mut self, is_identified: bool) -> bool {
+        let before = self.writes.durable.clone();
+        let first = self.last_append();
+        let Some(tail) = first.and_then(|first| self.writes.durable.cut(first)) else {
+            return false;
+        };
+        self.cut_images.push(before);
+        self.last_append = None;
+        self.lacks_acknowledged = true;
+        let is_bounded = is_identified && self.lost_tail.is_none();
+        self.lost_tail = Some(if is_bounded { tail } else { LostTail::UNKNOWN });
+        true
+    }
+
+    /// Makes a model report a torn write that was never acknowledged.
+    pub(crate) fn tear(&mut self) {
+        if self.outline().hard_state.is_some() {
+            self.lost_tail = Some(LostTail::UNKNOWN);
+        }
+    }
+
+    pub(crate) fn keep_note(&mut self, note: Note) {
+        match (&mut self.backing, note) {
+            (Some(backing), note) => backing.keep_note(note),
+            (None, Note::PeerStates(states)) => self.peer_states = states,
+            (None, Note::TailRecovered) => {
+                self.lost_tail = None;
+                self.lacks_acknowledged = false;
+            }
+            (None, _) => {}
         }
     }
 
@@ -227,6 +289,7 @@ impl Disk {
         *self = Self {
             backing: self.backing.take(),
             replaced_image,
+            cut_images: std::mem::take(&mut self.cut_images),
             ..Self::default()
         };
     }
@@ -261,9 +324,11 @@ impl Disk {
         &self.writes.durable
     }
 
-    /// Returns the durable contents of this disk, and of the disk that it replaced.
+    /// Returns the durable contents of this disk, before and after each damage, and of the disk that
+    /// it replaced.
     pub(crate) fn images(&self) -> impl Iterator<Item = &Image> {
-        std::iter::once(&self.writes.durable).chain(&self.replaced_image)
+        let earlier = self.cut_images.iter().chain(&self.replaced_image);
+        std::iter::once(&self.writes.durable).chain(earlier)
     }
 
     /// Returns the summary of the durable log.

@@ -7,8 +7,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use quorate_consensus_api::{
-    Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, SNAPSHOT_CHUNK_BYTES_MAX,
-    SnapshotMark, SnapshotStorage, StorageError, WriteSeq,
+    Batch, Entry, Identity, Index, LogReader, LogStorage, Note, Recovered,
+    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotStorage, StorageError, WriteSeq,
 };
 
 use crate::Random;
@@ -48,6 +48,7 @@ pub trait Medium: fmt::Debug + 'static {
 /// The contents of a log that was just opened.
 pub(crate) struct Opened {
     pub(crate) recovered: Recovered,
+    pub(crate) peer_states: Bytes,
     pub(crate) entries: Vec<Entry>,
     pub(crate) snapshot: Option<(SnapshotMark, Bytes)>,
 }
@@ -60,6 +61,7 @@ pub(crate) trait Backing: fmt::Debug {
     fn perform_writes(&mut self) -> Result<Option<WriteSeq>, StorageError>;
     fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
     fn store_snapshot(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError>;
+    fn keep_note(&mut self, note: Note);
     fn crash(&mut self, random: &mut Random);
     /// Closes the log, as at a clean shutdown.
     fn close(&mut self);
@@ -104,9 +106,11 @@ impl<M: Medium> Backing for OnMedium<M> {
         let recovered = log.attach(identity)?;
         let entries = expect_ready(log.reader().read(Index(1)..Index(u64::MAX), usize::MAX))?;
         let snapshot = expect_ready(read_snapshot(&*log.snapshots()))?;
+        let peer_states = log.peer_states();
         self.log = Some(log);
         Ok(Opened {
             recovered,
+            peer_states,
             entries,
             snapshot,
         })
@@ -142,6 +146,12 @@ impl<M: Medium> Backing for OnMedium<M> {
             writer.append(bytes.clone()).await?;
             writer.finish().await
         })
+    }
+
+    fn keep_note(&mut self, note: Note) {
+        if let Some(log) = &mut self.log {
+            log.keep_note(note);
+        }
     }
 
     fn crash(&mut self, random: &mut Random) {

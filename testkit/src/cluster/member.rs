@@ -232,6 +232,7 @@ impl<E: Engine> Member<E> {
         replica
             .attach(&mut applier, true)
             .map_err(|error| wrong(error.to_string()))?;
+        replica.restore_peer_states(self.disk.peer_states.clone());
         replica.log_time_passes(self.local(now), applier.log_time());
         self.running = Some(Running {
             status: replica.standing(),

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use quorate_consensus_api::{
     Batch, Clock, DiskSpace, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval,
-    LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, StoreId, Timer,
+    LogStorage, Note, Recovered, RecoveredGroups, SnapshotStorage, StorageError, StoreId, Timer,
     WriteSeq,
 };
 
@@ -293,6 +294,14 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
             self.with_model(|model| model.writes.complete_through(durable));
             durable
         })
+    }
+
+    fn keep_note(&mut self, note: Note) {
+        self.log.keep_note(note);
+    }
+
+    fn peer_states(&self) -> Bytes {
+        self.log.peer_states()
     }
 
     fn room(&self) -> DiskSpace {

@@ -3,9 +3,10 @@
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_consensus_api::{
     Batch, DiskSpace, Frame, GroupId, GroupStorage, Identity, Lane, LogRemoval, LogStorage, NodeId,
-    Recovered, RecoveredGroups, SendError, SnapshotStorage, StorageError, Transport,
+    Note, Recovered, RecoveredGroups, SendError, SnapshotStorage, StorageError, Transport,
     TransportError, TransportEvent, WriteSeq,
 };
 
@@ -172,6 +173,14 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
             });
         }
         Poll::Ready(Ok(durable))
+    }
+
+    fn keep_note(&mut self, note: Note) {
+        self.log.inner.keep_note(note);
+    }
+
+    fn peer_states(&self) -> Bytes {
+        self.log.inner.peer_states()
     }
 
     fn room(&self) -> DiskSpace {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use quorate_consensus_api::{Batch, Entry, Index, LogSummary};
+use quorate_consensus_api::{Batch, Entry, Index, LogSummary, LostTail, Op};
 
 use crate::model::Model;
 
@@ -16,7 +16,8 @@ pub struct Image {
 
 impl Image {
     /// Builds an image from the summary and the entries that a storage reports.
-    pub(crate) fn of(summary: LogSummary, entries: Vec<Entry>) -> Self {
+    pub(crate) fn of(mut summary: LogSummary, entries: Vec<Entry>) -> Self {
+        summary.lost_tail = None; // not a part of the contents
         let LogSummary {
             compacted,
             compacted_generation,
@@ -48,6 +49,24 @@ impl Image {
             self.summary.replay(op);
             self.model.write(op);
         }
+    }
+
+    /// Removes the entries from `first` on, as damage to the last write does. Returns bounds on
+    /// them, or `None` if there are none.
+    pub fn cut(&mut self, first: Index) -> Option<LostTail> {
+        let lost = self.entries().range(first..);
+        let tail = LostTail {
+            first,
+            last: self.summary.last(),
+            generation: lost.map(|(_, entry)| entry.generation).max()?,
+        };
+        self.write([Op::TruncateFrom(first)].into_iter().collect());
+        Some(tail)
+    }
+
+    /// Makes the summary report `tail` as lost.
+    pub const fn set_lost_tail(&mut self, tail: Option<LostTail>) {
+        self.summary.lost_tail = tail;
     }
 
     /// Returns the first entries of `range`: at least one entry, and otherwise at most `bytes_max`.

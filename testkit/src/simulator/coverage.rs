@@ -8,7 +8,7 @@ use quorate_consensus_api::Capabilities;
 use crate::kernel::coverage::missing;
 
 /// Marks that occur on every engine and every disk.
-const ALWAYS: [&str; 37] = [
+const ALWAYS: [&str; 38] = [
     "writes answered",
     "reads answered",
     "outcomes unknown",
@@ -44,6 +44,7 @@ const ALWAYS: [&str; 37] = [
     "stale reads that needed a read index",
     "frames from unknown peers",
     "nodes of other clusters refused",
+    "last writes damaged",
     "disks wiped",
     "wiped disks refused",
 ];

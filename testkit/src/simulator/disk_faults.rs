@@ -1,5 +1,5 @@
-//! Disk faults: I/O errors, full disks, corruption, rollback to an older copy, and replacement by
-//! an empty disk. A run loses at most a minority of the disks, because nothing is guaranteed beyond
+//! Disk faults: I/O errors, full disks, corruption, damage to the last write, rollback to an older
+//! copy, and replacement by an empty disk. A run loses at most a minority of the disks, because nothing is guaranteed beyond
 //! that.
 
 use std::time::Duration;
@@ -11,6 +11,10 @@ use super::run::Checked;
 use super::{SimEvent, Simulation, position};
 use crate::Random;
 use crate::cluster::{DiskFault, MemberPosition};
+
+/// The longest downtime after damage to a last write, in milliseconds. It leaves some nodes the time
+/// to elect a leader without the others.
+const DOWN_AFTER_DAMAGE_MAX_MS: u64 = 4000;
 
 impl<E: Engine> Simulation<E> {
     /// Returns whether every initial member with an intact disk has recorded the disks of all other
@@ -61,6 +65,50 @@ impl<E: Engine> Simulation<E> {
         };
         if self.members[at].disk.inject(fault, rng) {
             self.count(fault.name());
+        }
+    }
+
+    /// Cuts the power of all nodes, and damages the last write of one disk, which its node may have
+    /// acknowledged. Each other disk may have a torn write. Returns false if no disk qualifies.
+    pub(super) fn damage_last_write(&mut self, rng: &mut Random) -> bool {
+        // An entry that another disk lacks is the hardest case.
+        let copies = |first| {
+            let members = self.members.iter();
+            members
+                .filter(|it| it.disk.outline().last() >= first)
+                .count()
+        };
+        let candidates = (0..self.members.len()).filter(|at| self.may_lose(*at));
+        let victim = candidates
+            .filter_map(|at| Some((copies(self.members[at].disk.last_append()?), at)))
+            .min_by_key(|(copies, _)| (copies * 2 <= self.members.len(), *copies));
+        let Some((_, victim)) = victim else {
+            return false;
+        };
+        let down_max_us = self.faults.down_max_ms.max(DOWN_AFTER_DAMAGE_MAX_MS) * 1000;
+        for at in 0..self.members.len() {
+            self.crash(at, Duration::from_micros(rng.below(down_max_us)));
+            if at != victim && rng.one_in(3) {
+                self.members[at].disk.tear();
+            }
+        }
+        if self.members[victim].disk.damage_last_write(rng.one_in(2)) {
+            self.count("last writes damaged");
+        }
+        true
+    }
+
+    /// Acts as the operator of a cluster that has lost a disk for good: accepts the torn writes
+    /// that hide no acknowledged entry.
+    pub(super) fn accept_torn_writes(&mut self) {
+        if self.members.iter().any(is_disk_lost) {
+            for member in &mut self.members {
+                if let Some(running) = &mut member.running
+                    && !member.disk.lacks_acknowledged
+                {
+                    running.replica.forget_lost_tail();
+                }
+            }
         }
     }
 
@@ -152,8 +200,13 @@ impl<E: Engine> Simulation<E> {
     }
 }
 
-/// Returns whether the member is permanently down, or its disk was damaged or wiped.
+/// Returns whether the member's disk is lost, or lacks an acknowledged write.
 fn has_disk_fault<E: Engine>(member: &super::Member<E>) -> bool {
+    is_disk_lost(member) || member.disk.lacks_acknowledged
+}
+
+/// Returns whether the member is permanently down, or its disk was damaged or wiped.
+fn is_disk_lost<E: Engine>(member: &super::Member<E>) -> bool {
     member.is_down_permanently || member.disk.damaged.is_some() || member.wiped
 }
 

@@ -58,7 +58,8 @@ pub struct Faults {
     /// stays full.
     pub rare_disk_error_one_in: u64,
     /// Mean interval between corruptions of a disk, or rollbacks to an older copy, in milliseconds.
-    /// At most a minority of the disks is affected. Needs a [`Medium`](super::Medium).
+    /// At most a minority of the disks is affected. Without a [`Medium`](super::Medium), the damage
+    /// is to the last write before a power failure of all nodes.
     pub disk_damage_every_ms: u64,
     /// Mean interval between replacements of a disk by an empty disk, in milliseconds. At most a
     /// minority of the members is affected. If the engine supports membership changes, the member

@@ -49,7 +49,7 @@ pub(super) enum Fault {
     Jump,
     /// One of the next operations of a disk fails.
     DiskError,
-    /// A disk is corrupted while its node is down.
+    /// A disk is corrupted while its node is down, or during a power failure.
     DiskDamage,
     /// A disk is replaced by an empty disk.
     DiskWipe,
@@ -179,7 +179,11 @@ impl<E: Engine> Simulation<E> {
             Fault::UnknownPeer => return self.unknown_peer(chosen, &mut rng),
             Fault::Jump => self.jump(chosen, &mut rng),
             Fault::DiskError => self.disk_error(chosen, &mut rng),
-            Fault::DiskDamage => self.damage(chosen, &mut rng),
+            Fault::DiskDamage => {
+                if !self.damage_last_write(&mut rng) {
+                    self.damage(chosen, &mut rng);
+                }
+            }
             Fault::DiskWipe => self.wipe(chosen, &mut rng),
         }
         Ok(())
@@ -418,6 +422,7 @@ impl<E: Engine> Simulation<E> {
             let node = self.members[at].id;
             self.restart(node)?;
         }
+        self.accept_torn_writes();
         Ok(())
     }
 }

@@ -538,6 +538,7 @@ impl<E: Engine> Simulation<E> {
                     }
                     self.schedule_for_node(at, soon + delay, NodeEvent::WriteChunk(write));
                 }
+                Action::KeepNote(note) => self.members[at].disk.keep_note(note),
                 Action::AnswerSnapshot(..)
                 | Action::SetAddress(..)
                 | Action::SuggestAddress(..)

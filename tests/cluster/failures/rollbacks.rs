@@ -91,6 +91,30 @@ pub(crate) async fn node_on_an_older_image_is_reported_by_its_peer<E: Engine>() 
     node_1.shutdown().await;
 }
 
+pub(crate) async fn restarted_witness_still_finds_the_rollback<E: Engine>() {
+    let setup = ClusterSetup::<E>::new("shop", IDS).on_files();
+    let [node_1, node_2, node_3] = IDS.map(|id| setup.start_node(id, Sum(0)));
+    count_to(&node_3, 1).await;
+    node_3.shutdown().await;
+    copy_directory(&setup.directory(3), &setup.directory("image"));
+    // The storage cannot distinguish an image of a whole disk from the original.
+    std::fs::remove_file(setup.directory("image").join("PLACE")).unwrap();
+
+    let node_3 = setup.start_node(3, Sum(0));
+    node_2.shutdown().await;
+    count_to(&node_1, 5).await;
+    node_3.shutdown().await;
+    node_1.shutdown().await;
+
+    let node_1 = setup.start_node(1, Sum(0));
+    let image = setup.builder_on(3, Sum(0), setup.log("image"));
+    let rolled_back = image.start_async().await.unwrap();
+    let cause = wait_until_stopped(&rolled_back).await.stopped.unwrap();
+    assert!(cause.to_string().contains("node 1 has seen"), "{cause}");
+    rolled_back.shutdown().await;
+    node_1.shutdown().await;
+}
+
 /// Waits until `witness` reports the rollback as a problem of node 3.
 async fn wait_until_rollback_is_reported(witness: &Node<Sum>) {
     eventually("the report of the rollback", async || {

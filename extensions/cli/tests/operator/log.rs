@@ -246,7 +246,7 @@ fn verify_torn_tail_succeeds_with_warning() {
         "{message}"
     );
     assert!(
-        message.contains("\na batch at its end was being written; it was never acknowledged"),
+        message.contains("\nits last write is torn or damaged, and is not part of the log"),
         "{message}"
     );
     let in_json = |directory: &Path| -> (Value, Value) {

@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use bytes::Bytes;
 use quorate::health::Findings;
 use quorate::storage::{
-    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StopRecord,
+    Batch, DiskSpace, Identity, LogStorage, Note, Recovered, Repair, SnapshotStorage, StopRecord,
     StorageError, WriteSeq,
 };
 use quorate_lock::lock;
@@ -73,6 +74,14 @@ impl<L: LogStorage> LogStorage for MeteredLog<L> {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         self.log.attach(identity)
+    }
+
+    fn keep_note(&mut self, note: Note) {
+        self.log.keep_note(note);
+    }
+
+    fn peer_states(&self) -> Bytes {
+        self.log.peer_states()
     }
 
     fn room(&self) -> DiskSpace {

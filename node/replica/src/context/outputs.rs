@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_consensus_api::{
-    Batch, Entry, Error, Frame, Index, Lane, Membership, NodeId, SnapshotMark, StoreId, WriteSeq,
+    Batch, Entry, Error, Frame, Index, Lane, Membership, NodeId, Note, SnapshotMark, StoreId,
+    WriteSeq,
 };
 
 /// The ticket of a request that the node makes itself. No caller waits for the outcome.
@@ -64,6 +65,8 @@ pub enum Action {
     SuggestAddress(NodeId, String),
     /// Set the store that the transport accepts for a member. `None` if no store is known.
     SetStore(NodeId, Option<StoreId>),
+    /// Pass a note to [`LogStorage::keep_note`](quorate_consensus_api::LogStorage::keep_note).
+    KeepNote(Note),
     /// Read entries from the log.
     Load(Load),
     /// Read a chunk of the newest snapshot for a peer.

@@ -382,6 +382,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.requests.is_idle()
             && self.has_applied_all()
             && self.stopped.is_none()
+            && self.tail_recovery.is_none()
             && self.transfers.is_empty()
             && self.log.blocks.is_idle()
             && !self.log.disk_space.is_full()
@@ -422,12 +423,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.health.outbox_wait(now)
     }
 
-    /// Returns the conditions of the service's outbox, timers and replicas. They need no health
-    /// check.
+    /// Returns the conditions of the service's outbox, timers and replicas, and of a lost tail.
+    /// They need no health check.
     pub fn service_conditions(&self, now: Time) -> Vec<Condition> {
         let outbox = self.health.outbox_condition(now, &self.cx);
+        let recovery = self.tail_recovery.as_ref();
+        let effective = self.engine.membership();
         outbox
             .into_iter()
+            .chain(recovery.and_then(|it| it.condition(now, effective, &self.cx)))
             .chain(self.scheduled.timer_loop(now, &self.cx))
             .chain(
                 self.comparisons

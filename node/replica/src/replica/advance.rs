@@ -92,6 +92,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let proposals = &mut self.requests.proposals;
             comparisons.propose(self.engine.membership(), proposals, &self.cx);
         }
+        if self.tail_recovery.is_some() {
+            self.recover_tail();
+        }
+        if now >= self.rollback.store_at() {
+            self.rollback.store(&mut self.cx);
+        }
         self.maintain_members(Self::check_removal);
         if self.requests.proposals.has_expired(now) {
             self.requests.proposals.is_apply_behind =
@@ -238,6 +244,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .dispatch(&entry, durable, self.engine.membership(), &self.cx);
             self.members.record_committed(self.cx.now, &entry);
             self.log_clock.observe_entry(self.cx.now, &entry);
+            if let Some(recovery) = &mut self.tail_recovery {
+                recovery.record_committed(&entry, &self.cx);
+            }
             if let Some(agreement) = Agreement::in_entry(&entry) {
                 if let Some(id) = agreement.cluster_id {
                     self.cluster_id_committed(id);
@@ -415,6 +424,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             match &self.comparisons {
                 Some(comparisons) if !members.is_bootstrapping() => comparisons.deadline(&self.cx),
                 _ => Time::MAX,
+            },
+            // A node that has lost its tail proposes again, or the peers' states are stored.
+            match &self.tail_recovery {
+                _ if members.is_bootstrapping() => Time::MAX,
+                Some(recovery) => recovery.deadline().min(self.rollback.store_at()),
+                None => self.rollback.store_at(),
             },
             if transfers.is_empty() {
                 Time::MAX

@@ -25,6 +25,7 @@ use crate::leadership::placement::Placement;
 use crate::leadership::succession::Succession;
 use crate::log::LogState;
 use crate::log_time::LogClock;
+use crate::lost_tail::TailRecovery;
 use crate::members::Members;
 use crate::members::bootstrap::Bootstrap;
 use crate::members::joining::initial_state_error;
@@ -143,7 +144,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             log_clock: LogClock::default(),
             transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),
-            rollback: RollbackGuard::new(&engine, identity.store, restored),
+            rollback: RollbackGuard::new(&engine, identity.store, restored, summary.lost_tail),
+            tail_recovery: None,
             unsupported_peers: UnsupportedPeers::default(),
             large_frames: LargeFrames::default(),
             frame_limit: FrameLimit::default(),
@@ -168,6 +170,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             effects,
         };
         replica.cx.warn_of_all(warnings);
+        replica.tail_recovery = summary
+            .lost_tail
+            .map(|_| TailRecovery::new(&replica.cx).into());
         replica.report_restored_state(snapshot, logged, restored);
         replica.store_origin();
         Ok(replica)

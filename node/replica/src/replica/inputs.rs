@@ -451,6 +451,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.requests.proposals.fail_waiting();
             self.members.admin.fail(&error, &mut self.cx);
             self.apply.fail_snapshot_waiters(&error, &mut self.cx);
+            self.rollback.store(&mut self.cx);
             self.stopped = Some(cause);
         }
     }

@@ -9,6 +9,7 @@ mod accessors;
 mod advance;
 mod comparison;
 mod construction;
+mod disk_faults;
 mod effects;
 mod inputs;
 mod membership;
@@ -30,6 +31,7 @@ use crate::leadership::placement::Placement;
 use crate::leadership::succession::Succession;
 use crate::log::LogState;
 use crate::log_time::LogClock;
+use crate::lost_tail::TailRecovery;
 use crate::members::learners::LearnerReports;
 use crate::members::steady::WatchedMembers;
 use crate::members::unsupported_peers::UnsupportedPeers;
@@ -90,6 +92,8 @@ pub struct Replica<E: Engine, P, R> {
     unsupported_peers: UnsupportedPeers,
     /// Detects a member that runs on an older state of its disk.
     rollback: RollbackGuard,
+    /// Set while this node may lack entries that it has acknowledged.
+    tail_recovery: Option<Box<TailRecovery>>,
     large_frames: LargeFrames,
     frame_limit: FrameLimit,
     commit_watch: CommitWatch,

@@ -36,6 +36,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let TransportEvent::Connected(peer) = &arrival {
             self.rollback.peer_connected(*peer, &mut self.cx);
         }
+        if let Some(recovery) = &mut self.tail_recovery {
+            recovery.observe(&arrival);
+        }
         match arrival {
             TransportEvent::Frame { from, frame } => self.handle_frame(from, frame),
             TransportEvent::Connected(peer) if self.members.is_bootstrapping() => {

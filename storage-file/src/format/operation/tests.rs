@@ -234,6 +234,7 @@ fn decode_indices_verifies_only_headers() {
     assert_eq!(
         operation::decode_indices(&bytes, SEED),
         Some(operation::EntryIndices {
+            generation: entry(1, 20).generation,
             first: Index(1),
             last: Index(2),
             op_bytes: bytes.len()

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use quorate_consensus_api::StorageError;
+use quorate_mutation::mutated;
 
 use super::{EMPTY_BATCH_BYTES, Writer};
 use crate::format::batch::PAGE_BYTES;
@@ -41,6 +42,17 @@ impl Writer {
             self.staged_bytes.end = self.group.bytes().len();
             self.advance(filled - self.end, checksum);
         }
+    }
+
+    /// Durably records the last sync in an empty batch, so that damage to that write is never taken
+    /// for a torn write. A node may lose its last entries, but never a vote. On a full disk the
+    /// batch may be omitted.
+    pub(super) fn confirm_sync(&mut self) -> Result<(), StorageError> {
+        if !mutated("file/vote-not-confirmed") && self.ensure_space(EMPTY_BATCH_BYTES)? {
+            self.stage_internal_batch(&[], 0, false);
+            self.sync()?;
+        }
+        Ok(())
     }
 
     /// Returns the time since the last sync, or `None` if an end marker already confirms that sync.

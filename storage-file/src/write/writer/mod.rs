@@ -21,6 +21,7 @@ use crate::disk::{File, Folder, is_full};
 use crate::format::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES, Section};
 use crate::format::operation::LogOp;
 use crate::format::segment::Segment;
+use crate::format::synced::{self, SyncedFile};
 use crate::index::parts::Part;
 use crate::io_thread::IoThread;
 use crate::shared::Shared;
@@ -124,6 +125,8 @@ pub(crate) struct Writer {
     /// detect a missing next segment.
     pending_seal: Option<Seal>,
     copy_guard_renewed_at: Instant,
+    /// The record of `durable_batch` that survives the end of the process.
+    synced_file: Option<SyncedFile>,
 }
 
 impl Writer {
@@ -158,12 +161,23 @@ impl Writer {
         };
         self.last_written = last.unwrap_or(self.last_written);
         self.index_batches(first..end);
+        if self.has_hard_state(first..end) {
+            self.confirm_sync()?;
+        }
         self.end_copying();
         self.spare.fill(self.spare_target_bytes());
         self.shared
             .set_nearly_full(self.capacity - self.end < self.segment_bytes / NEARLY_FULL_DIVISOR);
         self.group_began_in = self.segment.header.seq;
         Ok(durable)
+    }
+
+    /// Returns whether any of these batches of the write group stores a vote or a promise.
+    fn has_hard_state(&self, batches: Range<usize>) -> bool {
+        let batches = self.group.batches()[batches].iter();
+        batches
+            .flat_map(|batch| self.group.parts(batch))
+            .any(|part| matches!(part, Part::Other(Op::HardState(_))))
     }
 
     /// Assigns positions to the batches of the write group until the disk is full.
@@ -427,11 +441,37 @@ impl Writer {
         }
         synced.map_err(StorageError::io("cannot sync", &self.segment.path))?;
         self.durable_batch = self.next_batch - 1;
+        self.record_sync()?;
         self.shared
             .set_synced_position(self.segment.header.seq, self.end);
         self.unmarked_since = Some(Instant::now());
         self.after_sync();
         Ok(true)
+    }
+
+    /// Updates the file `SYNCED`, or removes it if it cannot be written.
+    fn record_sync(&mut self) -> Result<(), StorageError> {
+        let batch = self.durable_batch;
+        let failed = self.synced_file.take_if(|file| file.record(batch).is_err());
+        failed.map_or(Ok(()), |_| self.remove_synced_file())
+    }
+
+    fn remove_synced_file(&self) -> Result<(), StorageError> {
+        let path = self.directory.path().join(synced::FILE);
+        synced::remove(&*self.directory).map_err(StorageError::io("cannot remove", path))
+    }
+
+    /// Returns the time until the notes must be written, if they have changed.
+    pub(crate) fn notes_due_in(&self) -> Option<Duration> {
+        self.shared.notes.due_in()
+    }
+
+    /// Writes the notes in the background.
+    pub(crate) fn write_notes(&self) {
+        self.shared.notes.schedule_write();
+        let (shared, directory) = (self.shared.clone(), self.directory.clone());
+        self.background
+            .post(move || shared.notes.write_or_defer(&*directory));
     }
 
     /// Renews the copy guard if [`COPY_GUARD_INTERVAL`] has passed. Called after writes.
@@ -445,6 +485,9 @@ impl Writer {
     pub(crate) fn close(&mut self) -> Result<(), StorageError> {
         self.write_end_marker(EndMarker::Closed)?;
         self.sync()?;
+        if self.notes_due_in().is_some() {
+            self.write_notes();
+        }
         self.renew_copy_guard();
         Ok(())
     }

@@ -20,6 +20,7 @@ use crate::disk::{File, Folder};
 use crate::format::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
 use crate::format::operation::Seed;
 use crate::format::segment::{self, Segment, SegmentHeader};
+use crate::format::synced::SyncedFile;
 use crate::index::logs::Logs;
 use crate::io_thread::IoThread;
 use crate::recovery::LastSegment;
@@ -157,8 +158,12 @@ impl Writer {
             removable_before: None,
             pending_seal: None,
             copy_guard_renewed_at: Instant::now(),
+            synced_file: SyncedFile::open(&*directory, store),
             directory,
         };
+        if writer.synced_file.is_none() {
+            writer.remove_synced_file()?;
+        }
         writer.continue_after(&last)?;
         // The copy guard is the file that detects a restored copy of the directory. The seal marks
         // the previous segment's end.
