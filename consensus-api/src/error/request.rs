@@ -96,8 +96,10 @@ pub enum Error {
     },
     /// This node's state machine did not reach the committed entries before the deadline, because
     /// it applies slowly or the node is catching up. Without a leader, a request may also have
-    /// waited for a large entry in transit. During a long restore of a snapshot, the request fails
-    /// at once. **The request had no effect.** Retry the request, preferably at another member.
+    /// waited for a large entry in transit. During a long restore of a snapshot, and on a diverged
+    /// replica, the request fails at once.
+    ///
+    /// **The request had no effect.** Retry the request, preferably at another member.
     Lagging {
         /// The time that the request waited.
         waited: Duration,
@@ -165,8 +167,8 @@ impl Explain for Error {
             Self::Stopped { cause } => Explanation::new(format!("the node has stopped: {cause}"))
                 .with_outcome("the requests that it refuses have no effect"),
             Self::Lagging { waited } if waited.is_zero() => {
-                no_effect("this node's state machine is behind the log")
-                    .with_remedy("try again or ask another member")
+                no_effect("this node's state machine is behind the log, or waits for a repair")
+                    .with_remedy("ask another member, or see the cluster's status")
             }
             Self::Lagging { waited } => {
                 let cause = format!(

@@ -42,9 +42,9 @@ struct StatusKey {
     snapshot: Index,
     /// Number of warnings so far.
     warnings: u64,
-    /// The counters of changes in the members' versions and in leader placement, and the
-    /// coordinator.
-    details: (u64, u64, Option<NodeId>),
+    /// The counters of changes in the members' versions and in leader placement, the
+    /// coordinator, and whether the replica has diverged.
+    details: (u64, u64, Option<NodeId>, bool),
     /// The counter of the transport's connection events.
     connections: u64,
 }
@@ -60,6 +60,7 @@ impl StatusKey {
                 replica.upgrade_changes(),
                 replica.placement_changes(),
                 replica.coordinator(),
+                replica.is_diverged(),
             ),
             connections,
         }
@@ -91,6 +92,7 @@ impl StatusPublisher {
             placement: None,
             engine_priority: 0,
             coordinator: None,
+            is_diverged: false,
         });
         let channel = StatusChannel {
             status: watch::Sender::new(status),
@@ -228,6 +230,7 @@ impl StatusPublisher {
                 placement,
                 engine_priority,
                 coordinator: replica.coordinator(),
+                is_diverged: replica.is_diverged(),
             });
         }
         self.channel.set(status_of(replica, transport.peers()));

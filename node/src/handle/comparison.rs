@@ -20,6 +20,11 @@ use crate::handle::ticket::{SessionWaiter, Waiter};
 /// Time in which the marked entry must be applied. It includes the time in which the operator's
 /// client prepares the other members.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which a confirmation waits for the other voters, beyond four times its own digest.
+const ANSWERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first and the longest interval at which a confirmation reads the answers.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
 
 impl<S: StateMachine, D> Node<S, D> {
     /// Makes this node expect a [no-op write](Self::propose_noop) whose padding is `marker`. The
@@ -84,6 +89,50 @@ impl<S: StateMachine, D> Node<S, D> {
     pub(crate) async fn begin_comparison(&self) -> Result<(), Error> {
         self.propose_own(InternalRequest::Comparison, Step::BEGIN_NOW.payload())
             .await
+    }
+
+    /// Returns whether this node serves no requests, because its state has differed.
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.shared().status.is_diverged()
+    }
+
+    /// Compares the replicas, and returns whether this node's state may be copied. That is also
+    /// the case if this node computes no digest, or if too few voters answer in time.
+    ///
+    /// # Errors
+    /// As [`propose`](Self::propose).
+    pub(crate) async fn confirm_state(&self) -> Result<bool, Error> {
+        if self.status().membership.members().count() < 2 {
+            return Ok(true);
+        }
+        let progress = || self.on_applier(|it| (it.comparison_record().clone(), it.digested_round));
+        let (_, before) = progress().await?;
+        self.begin_comparison().await?;
+        let mut pause = POLL_INTERVAL_MIN;
+        let mut waited = Duration::ZERO;
+        // The time that this node's own answer has taken.
+        let mut own_duration = None;
+        loop {
+            let (record, digested) = progress().await?;
+            if digested == before {
+                return Ok(record.is_sound());
+            }
+            // This node may have skipped a later round, which has replaced the answers.
+            if digested != record.round() {
+                return Ok(false);
+            }
+            if let Some(is_confirmed) = record.confirms(self.id(), &self.status().membership) {
+                return Ok(is_confirmed);
+            }
+            if record.has_answer_of(self.id())
+                && waited > *own_duration.get_or_insert(waited) * 4 + ANSWERS_TIMEOUT
+            {
+                return Ok(true);
+            }
+            self.shared().sleep(pause).await;
+            waited += pause;
+            pause = (pause * 2).min(POLL_INTERVAL_MAX);
+        }
     }
 
     /// Declares this node's state to be right, after the replicas have been found to differ.

@@ -10,6 +10,7 @@ pub(crate) struct StatusDetails {
     pub(crate) placement: Option<PlacementStatus>,
     pub(crate) engine_priority: u8,
     pub(crate) coordinator: Option<NodeId>,
+    pub(crate) is_diverged: bool,
 }
 
 /// Receivers of a node's [`Status`] and [`StatusDetails`]. New details are followed by a new
@@ -44,6 +45,10 @@ impl SharedStatus {
 
     pub(crate) fn coordinator(&self) -> Option<NodeId> {
         self.details.borrow().coordinator
+    }
+
+    pub(crate) fn is_diverged(&self) -> bool {
+        self.details.borrow().is_diverged
     }
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Status) -> T) -> T {

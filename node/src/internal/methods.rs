@@ -41,6 +41,8 @@ internal_methods! {
         fn propose_noop_or_marker(self: &Self, padding: Bytes)
             -> impl Future<Output = Result<(), Error>>;
         fn begin_comparison(self: &Self) -> impl Future<Output = Result<(), Error>>;
+        fn is_diverged(self: &Self) -> bool;
+        fn confirm_state(self: &Self) -> impl Future<Output = Result<bool, Error>>;
         fn prepare_digest(self: &Self, marker: Marker) -> impl Future<
             Output = Result<impl Future<Output = Result<(Index, u128), Error>>, Error>,
         >;

@@ -22,8 +22,6 @@ pub(super) struct Comparer {
     /// rounds that have ended.
     next_at: Time,
     digests: Vec<Background>,
-    /// The latest round for which a digest was begun.
-    begun: Index,
     /// The latest round that this node has proposed.
     own_round: Index,
     /// The fields `has_new_commands` and `begun` of the last status.
@@ -38,7 +36,6 @@ impl Comparer {
             pause,
             next_at: now.unwrap_or_default() + pause,
             digests: Vec::new(),
-            begun: Index::ZERO,
             own_round: Index::ZERO,
             reported: None,
         }
@@ -110,7 +107,7 @@ impl Worker {
         // Without a thread, this replica gives no answer.
         if let Ok(digest) = self.in_background("quorate-compare", digest) {
             self.comparer.digests.push(digest);
-            self.comparer.begun = round;
+            self.applier.digested_round = round;
         }
     }
 
@@ -122,7 +119,7 @@ impl Worker {
         let outcomes = self.strict.as_mut().and_then(|it| it.take_outcomes());
         feedback.extend(outcomes.map(Feedback::Outcomes));
         let has_new_commands = self.applier.has_uncompared_commands();
-        let current = Some((has_new_commands, self.comparer.begun));
+        let current = Some((has_new_commands, self.applier.digested_round));
         if !self.applier.take_record_changed() && self.comparer.reported == current {
             return Ok(());
         }
@@ -135,7 +132,7 @@ impl Worker {
         feedback.push(Feedback::Comparison(Box::new(ComparisonStatus {
             record,
             has_new_commands,
-            begun: self.comparer.begun,
+            begun: self.applier.digested_round,
             copies_state: !self.is_on_disk(),
             own_round: self.comparer.own_round,
         })));

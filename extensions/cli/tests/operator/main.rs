@@ -7,6 +7,7 @@ mod bench;
 mod change_engine;
 mod changes;
 mod compare;
+mod diverged_partitions;
 mod files;
 mod groups;
 mod json;

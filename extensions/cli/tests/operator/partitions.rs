@@ -27,15 +27,15 @@ use crate::{QUORATE, SECRET, cluster, endpoints, quorate, run_until};
 const ACCOUNTS: u32 = 40;
 
 /// Hosts in this process. Anonymous clients may write, and operators have a secret.
-struct Hosts<S: Partition> {
+pub(crate) struct Hosts<S: Partition> {
     network: LocalNetwork,
-    partitions: Vec<Partitions<S>>,
+    pub(crate) partitions: Vec<Partitions<S>>,
     listeners: Vec<ClientListener>,
 }
 
 impl<S: Partition + Default> Hosts<S> {
     /// Starts `initial` hosts with these boundaries, and `joining` hosts that wait to be added.
-    async fn start(initial: u64, joining: u64, cuts: &[&str]) -> Self {
+    pub(crate) async fn start(initial: u64, joining: u64, cuts: &[&str]) -> Self {
         let setup = ClusterSetup::<Raft>::new("bank", 1..=initial).for_hosts();
         let mut partitions = Vec::new();
         let mut listeners = Vec::new();
@@ -70,7 +70,7 @@ impl<S: Partition + Default> Hosts<S> {
         }
     }
 
-    fn endpoint(&self) -> String {
+    pub(crate) fn endpoint(&self) -> String {
         self.listeners[0].local_addr().to_string()
     }
 }

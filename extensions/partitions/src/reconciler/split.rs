@@ -90,6 +90,12 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
             .send_step(new_group, &ShardStep::Require(version))
             .await?;
     }
+    // All replicas of the new group get this replica's copy, so no later comparison finds its damage.
+    if !is_sealed && !replica.confirm_state().await? {
+        return Err(Error::unavailable(format!(
+            "the state of group {group} on this host differs from that of another replica"
+        )));
+    }
     // Only a sealed half can be abandoned, so a refusal takes effect after the seal. A transfer
     // that has begun has part of its space already.
     let room = if is_sealed {

@@ -20,7 +20,7 @@ impl Report {
     pub fn problems(&self) -> Vec<Condition> {
         let with_health = |health| self.affected(move |partition| partition.group.health == health);
         let no_quorum = with_health(GroupHealth::NoQuorum).map(|(partitions, hosts)| {
-            let remedy = "start those hosts, or restore the network. If their disks are lost, run `quorate partitions recover --lost HOSTS`";
+            let remedy = "start those hosts, or restore the network. If they are up, follow `quorate status`. If their disks are lost, run `quorate partitions recover --lost HOSTS`";
             let cause = format!("{partitions} without a quorum, because of the replicas on {hosts}");
             Condition::error(ProblemKind::PartitionUnavailable, cause, remedy).subject("quorum")
         });
@@ -39,7 +39,7 @@ impl Report {
             .subject("leader")
         });
         let under_replicated = with_health(GroupHealth::UnderReplicated).map(|(partitions, hosts)| {
-            let remedy = "stop no other host. Start those hosts, or drain them and run `quorate partitions plan --run`";
+            let remedy = "stop no other host. Start those hosts, or drain them and run `quorate partitions plan --run`. If they are up, follow `quorate status`";
             let cause = format!("{partitions} under-replicated, because of the replicas on {hosts}");
             Condition::warning(ProblemKind::UnderReplicated, cause, remedy)
         });

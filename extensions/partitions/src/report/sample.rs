@@ -98,6 +98,9 @@ impl ReplicaSample {
             .any(|refusal| refusal.node == node);
         let problem = match status.stopped {
             Some(cause) => Some(format!("the replica has stopped: {cause}")),
+            None if replica.is_diverged() => {
+                Some("the replica's state has differed from that of other replicas".to_owned())
+            }
             None => has_lost_log
                 .then(|| "the replica has lost its log, and waits to be added again".to_owned()),
         };

@@ -109,8 +109,8 @@ impl Handler for ManagedGroup {
     }
 }
 
-/// Returns whether `call` changes neither the state nor the membership, and returns no part of the
-/// state.
+/// Returns whether `call` changes neither the replicated state nor the membership, and returns no
+/// part of the state. The repair of a diverged replica only copies that state.
 const fn keeps_state_and_members(call: &AdminCall) -> bool {
     call.is_read_only()
         || matches!(
@@ -119,5 +119,7 @@ const fn keeps_state_and_members(call: &AdminCall) -> bool {
                 | AdminCall::TransferLeadership { .. }
                 | AdminCall::NoopWrite { .. }
                 | AdminCall::Digest { .. }
+                | AdminCall::BeginComparison
+                | AdminCall::TrustState
         )
 }

@@ -99,6 +99,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     /// Whether `compared` may have changed since the last report.
     has_record_changed: bool,
     participant: Participant,
+    /// The latest round for which this process has begun a digest.
+    pub digested_round: Index,
     /// The comparisons of replicas that wait for their entry.
     comparisons: Vec<Comparison>,
     /// The agreed cluster version as of the last applied entry.
@@ -166,6 +168,7 @@ impl<S: StateMachine> AnyApplier<S> {
             compared: Record::default(),
             has_record_changed: false,
             participant: None,
+            digested_round: Index::ZERO,
             comparisons: Vec::new(),
             applied: Index::ZERO,
             generation: Generation::ZERO,

@@ -74,7 +74,7 @@ impl Difference {
     /// Returns the stop cause of a replica that differs from a majority.
     pub(super) fn stop_cause(&self, group: Option<GroupId>) -> String {
         format!(
-            "its state after entry {} differs from that of a majority: {}; {}",
+            "this node's state after entry {} differs from that of a majority: {}; {}",
             self.round,
             self.places(),
             self.repair(group)
@@ -85,7 +85,7 @@ impl Difference {
     fn repair(&self, group: Option<GroupId>) -> String {
         let right = self.classes.iter().flatten().next();
         format!(
-            "find the cause: {CAUSES}. Then {}, and restart the process of each wrong replica, which then copies the right state",
+            "find the cause: {CAUSES}. Then {}, so that each wrong replica copies the right state. Restart the process of a replica that has stopped",
             trust(
                 right.map_or_else(|| "ID".to_owned(), NodeId::to_string),
                 group
@@ -111,7 +111,7 @@ pub fn named_nodes(nodes: &[NodeId]) -> String {
 pub(super) fn withdrawn(group: Option<GroupId>) -> Condition {
     let cause = "its state has differed from that of other replicas, so it serves no requests until \
                  that state compares equal or is replaced";
-    let remedy = format!("decide which node is right, and {}", trust("ID", group));
+    let remedy = format!("{} with a node that is right", trust("ID", group));
     Condition::error(ProblemKind::DataDamaged, cause, remedy).subject("state")
 }
 

@@ -10,6 +10,7 @@
 //! | the same | at once after a round without a majority |
 //! | a suspect replica | after the same pause, so that it can return to service |
 //! | a learner | before it reports its progress, which its promotion waits for |
+//! | the leader of a partition | before a split copies a part of its state |
 
 mod explanation;
 pub(crate) mod record;
@@ -325,13 +326,8 @@ impl Comparisons {
         let own = self.own_answer(cx);
         let is_contested = record.any_pair(Answer::contradicts);
         let has_digest = |answer: &Answer| answer.digest.is_some();
-        let has_passed = own.is_some_and(|own| match record.majority(effective) {
-            Some(agreed) if own.agrees_with(&agreed) => true,
-            // An unreadable state does not pass, unless no replica can compute a digest.
-            _ if own.digest.is_none() && record.answers.values().any(has_digest) => false,
-            // The digests decide nothing, for example during an upgrade.
-            _ => !is_contested && effective.quorum_holds(|it| record.answers.contains_key(&it)),
-        });
+        let has_passed =
+            own.is_some() && record.confirms(cx.identity.node, effective) == Some(true);
         // The learner's attempt was skipped, because the log had a round that it had not applied.
         let was_skipped = own.is_none()
             && self.learner.tried_after != Some(record.round)

@@ -138,6 +138,34 @@ impl Record {
             || self.verdict() != Some(Verdict::Disputed) && classes.any(is_other_majority)
     }
 
+    /// Returns whether `node` has answered in the latest round.
+    pub fn has_answer_of(&self, node: NodeId) -> bool {
+        self.answers.contains_key(&node)
+    }
+
+    /// Returns whether the latest round confirms the state of `node`, so that it may be copied.
+    /// Returns `None` while answers that could decide this are missing.
+    pub fn confirms(&self, node: NodeId, members: &Membership) -> Option<bool> {
+        if !self.is_sound() {
+            return Some(false);
+        }
+        let own = self.answers.get(&node)?;
+        match self.majority(members) {
+            // These replicas keep serving, because no replica is known to be wrong.
+            _ if !self.has_matched => Some(true),
+            Some(agreed) if own.agrees_with(&agreed) => Some(true),
+            // An unreadable state does not pass, unless no replica can compute a digest.
+            _ if own.digest.is_none() && self.answers.values().any(|it| it.digest.is_some()) => {
+                Some(false)
+            }
+            _ if self.any_pair(Answer::contradicts) => Some(false),
+            // The digests decide nothing, for example during an upgrade.
+            _ => members
+                .quorum_holds(|it| self.answers.contains_key(&it))
+                .then_some(true),
+        }
+    }
+
     pub(super) fn verdict(&self) -> Option<Verdict> {
         self.difference.as_ref().map(|it| it.verdict)
     }

@@ -66,6 +66,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Returns whether this replica is out of service, because its state has differed.
+    #[inline]
+    pub fn is_diverged(&self) -> bool {
+        self.cx.serving != Serving::Yes
+    }
+
     /// Returns the error for the requests of clients, if this replica must not respond from its
     /// state. The driver fails the reads of that state with it.
     #[inline]
