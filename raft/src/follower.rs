@@ -155,6 +155,7 @@ impl Raft {
     /// Stops the engine, because the leader has a different entry at the committed `index`.
     fn fail_on_committed_conflict(&self, index: Index, effects: &mut Effects<Message>) {
         let leader = self.leader.unwrap_or_default();
+        effects.is_conflict = true;
         effects.fatal = Some(format!(
             "the leader, node {leader}, has another entry {index} than the one committed here: a member's disk was \
             restored to an earlier state, or two clusters share their ids"

@@ -32,7 +32,7 @@ mod status;
 mod tls_move;
 mod upgrades;
 
-use failures::{failover, faults, full_disk, restarts, rollbacks, termination};
+use failures::{conflicts, failover, faults, full_disk, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
@@ -51,6 +51,9 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         full_disk_refuses_writes_until_space_is_freed,
         full_disk_on_follower_does_not_stop_cluster,
         member_with_full_disk_still_votes needs Leader,
+    }
+    conflicts {
+        hosted_group_with_replaced_entries_stops_at_each_start,
     }
     rollbacks {
         hosted_group_on_an_older_image_stops_with_the_cause,

@@ -4,6 +4,7 @@
 mod addresses;
 mod admin_requests;
 mod apply_ahead;
+mod conflicts;
 mod edge_cases;
 mod forwarded;
 mod full_disk;
@@ -40,6 +41,16 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         apply_ahead_disabled_waits_for_local_disk,
         apply_ahead_with_stalled_disk_responds,
         snapshot_with_apply_ahead_waits_for_disk,
+    }
+    conflicts {
+        node_with_replaced_entries_stops_and_keeps_its_log,
+        node_that_meets_one_differing_voter_stops,
+        voters_that_confirm_each_other_continue_after_conflict,
+        follower_with_replaced_entries_installs_no_snapshot needs Leader,
+        idle_node_knows_its_commit_index_after_a_crash,
+        node_that_is_never_idle_records_its_commit_index,
+        members_with_all_entries_get_no_snapshot_after_a_crash,
+        peer_that_sends_no_checksums_is_followed,
     }
     slow_snapshots {
         follower_on_slow_link_catches_up_under_load,

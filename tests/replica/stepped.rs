@@ -85,12 +85,25 @@ impl<E: Engine> SteppedReplica<E> {
     pub(crate) fn start(
         id: u64,
         incarnation: Incarnation,
-        mut store: Store,
+        store: Store,
         initial_members: Membership,
         config: NodeConfig,
         engine: E::Options,
         now: Time,
     ) -> Self {
+        Self::try_start(id, incarnation, store, initial_members, config, engine, now).unwrap()
+    }
+
+    /// Starts a replica like [`start`](Self::start), or returns why its log is refused.
+    pub(crate) fn try_start(
+        id: u64,
+        incarnation: Incarnation,
+        mut store: Store,
+        initial_members: Membership,
+        config: NodeConfig,
+        engine: E::Options,
+        now: Time,
+    ) -> Result<Self, String> {
         store.log.crash();
         let cluster = ClusterName::new("stepped").unwrap();
         let identity = Identity {
@@ -119,9 +132,9 @@ impl<E: Engine> SteppedReplica<E> {
             is_substitute,
             warnings: Vec::new(),
         };
-        let replica = Replica::new(setup, recovered).unwrap();
+        let replica = Replica::new(setup, recovered).map_err(|error| error.to_string())?;
         let state = state.unwrap_or_default();
-        Self {
+        Ok(Self {
             replica,
             store,
             state,
@@ -131,7 +144,7 @@ impl<E: Engine> SteppedReplica<E> {
             is_snapshot_unreadable: false,
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
-        }
+        })
     }
 
     /// Advances the replica, and returns its outputs. Its writes are durable on return, unless

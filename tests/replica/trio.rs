@@ -73,6 +73,8 @@ pub(crate) struct Trio<E: Engine> {
     pub(crate) may_stop: bool,
     /// If set, records each delivered frame: sender, receiver, frame.
     pub(crate) recorded: Option<Vec<(u64, u64, Frame)>>,
+    /// If set, each frame whose head ends with these bytes is lost.
+    pub(crate) lost_head_end: Option<Vec<u8>>,
 }
 
 /// The frame kind with which a node asks a peer which store ID the peer has on record for it.
@@ -142,6 +144,7 @@ impl<E: Engine> Trio<E> {
             disks: store_base,
             may_stop: false,
             recorded: None,
+            lost_head_end: None,
         }
     }
 
@@ -542,7 +545,11 @@ impl<E: Engine> Trio<E> {
             let is_dropped = self.drops_incoming.contains(&to.0) && kind(&frame) != STORE_QUERY;
             let copies = self.copies.filter(|(copied, _)| kind(&frame) == *copied);
             self.matched += usize::from(copies.is_some());
-            let copies = if cut || is_dropped {
+            let is_lost = self
+                .lost_head_end
+                .as_ref()
+                .is_some_and(|end| frame.head.ends_with(end));
+            let copies = if cut || is_dropped || is_lost {
                 0
             } else {
                 copies.map_or(1, |(_, copies)| copies)

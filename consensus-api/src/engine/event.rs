@@ -214,6 +214,9 @@ pub struct Effects<M> {
     pub restore: Option<SnapshotMark>,
     /// The cause of an unrecoverable error. The node stops and reports the cause.
     pub fatal: Option<String>,
+    /// Whether [`fatal`](Self::fatal) reports a request to overwrite a committed entry. The node
+    /// then records the conflict in its log, and does not start on that log again.
+    pub is_conflict: bool,
 }
 
 impl<M> Effects<M> {
@@ -236,6 +239,7 @@ impl<M> Effects<M> {
             snapshots_needed: Vec::new(),
             restore: None,
             fatal: None,
+            is_conflict: false,
         }
     }
 
@@ -361,6 +365,7 @@ impl<M> Effects<M> {
         self.snapshots_needed.clear();
         self.restore = None;
         self.fatal = None;
+        self.is_conflict = false;
     }
 }
 

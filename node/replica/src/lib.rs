@@ -27,6 +27,7 @@
 mod applier;
 mod apply;
 mod cluster_version;
+mod commit_check;
 mod comparison;
 mod config;
 mod context;

@@ -30,13 +30,18 @@ impl<E: Engine> Driver<E> {
         let Some((seq, batch)) = self.replica.direct_outputs().write.take() else {
             return false;
         };
-        self.metrics.write_began(seq, *now);
+        // Nothing waits for a hint, so its end is not observed in time.
+        let is_hint = batch.is_lazy();
+        if !is_hint {
+            self.metrics.write_began(seq, *now);
+        }
         if let Err(error) = self.log.submit(seq, batch) {
             self.replica
                 .stop(format!("the log could not be written: {error}"));
             return true;
         }
-        if self.replica.is_writing() {
+        // A log without a thread of its own writes only when it is polled.
+        if is_hint || self.replica.is_writing() {
             self.inputs.force_log_poll();
             self.inputs.poll_log(&mut self.log);
         }

@@ -85,11 +85,11 @@ impl<E: Engine> Simulation<E> {
                     }
                 };
                 running.replica.loaded(local, &load, Ok(entries));
-                self.count(if load.purpose == LoadPurpose::Apply {
-                    "entries reloaded to apply"
-                } else {
-                    "entries reloaded for a peer"
-                });
+                match load.purpose {
+                    LoadPurpose::Apply => self.count("entries reloaded to apply"),
+                    LoadPurpose::Peer(_) => self.count("entries reloaded for a peer"),
+                    LoadPurpose::Checksums(_) | LoadPurpose::Comparison(_) => {}
+                }
             }
             NodeEvent::ReadChunk(read) => self.read_chunk(at, &read),
             NodeEvent::WriteChunk(write) => return self.write_chunk(at, write),

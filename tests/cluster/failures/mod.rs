@@ -1,5 +1,6 @@
 //! Panics, disk faults and restarts of single nodes.
 
+pub(crate) mod conflicts;
 pub(crate) mod failover;
 pub(crate) mod faults;
 pub(crate) mod full_disk;

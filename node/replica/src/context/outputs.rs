@@ -185,6 +185,10 @@ pub enum LoadPurpose {
     Peer(NodeId),
     /// This node: its state machine, or the retention of its log.
     Apply,
+    /// A peer that has asked for the checksums of committed entries.
+    Checksums(NodeId),
+    /// The comparison with the checksums that a peer has sent.
+    Comparison(NodeId),
 }
 
 /// A request to read a chunk of a snapshot.

@@ -14,6 +14,9 @@
 //!           the hard state above without the engine's part, if the origin is known
 //! ```
 //!
+//! A node whose committed entries conflict with those of its cluster writes the same hard state,
+//! followed by the 8 bytes ff "forked" 01. So release 0.1.3 also refuses that log.
+//!
 //! After a change of engine, the new log has this hard state until it stores the origin:
 //!
 //! ```text
@@ -44,6 +47,8 @@ use crate::origin::restoration::Restoration;
 const ORIGIN_PREFIX: &[u8; 8] = b"\xfforigin\x01";
 /// Marks the hard state of a disk that was rolled back.
 const ROLLBACK_PREFIX: &[u8; 8] = b"\xffrolled\x01";
+/// Ends the hard state of a log whose committed entries conflict with those of its cluster.
+const CONFLICT_SUFFIX: &[u8; 8] = b"\xffforked\x01";
 /// Marks the hard state of a log that a change of engine has created.
 const CONTINUATION_PREFIX: &[u8; 8] = b"\xffengine\x01";
 /// Marks the hard state of a log that a restore or a recovery has created.
@@ -73,7 +78,7 @@ impl HardState {
         }
         if is_rolled_back(&state) {
             state = state.slice(ROLLBACK_PREFIX.len()..);
-            if state.is_empty() {
+            if state.is_empty() || state == CONFLICT_SUFFIX[..] {
                 return Ok(Self::default());
             }
         }
@@ -140,6 +145,16 @@ pub(crate) fn is_rolled_back(state: &[u8]) -> bool {
     state.starts_with(ROLLBACK_PREFIX)
 }
 
+/// Returns the hard state of a log whose committed entries conflict with those of its cluster.
+pub(crate) fn with_conflict(origin: Option<&Origin>) -> Bytes {
+    [&rolled_back(origin)[..], CONFLICT_SUFFIX].concat().into()
+}
+
+/// Returns whether `state` records a conflict of committed entries.
+pub(crate) fn has_conflict(state: &[u8]) -> bool {
+    is_rolled_back(state) && state.ends_with(CONFLICT_SUFFIX)
+}
+
 /// Returns whether `state` is as an engine wrote it, without any part of the node.
 pub(crate) fn is_from_engine(state: &[u8]) -> bool {
     !state.starts_with(ORIGIN_PREFIX)
@@ -188,6 +203,21 @@ mod tests {
         assert_eq!(HardState::decode(state.clone()), Ok(HardState::default()));
         for len in RESTORATION_PREFIX.len()..state.len() {
             assert!(HardState::decode(state.slice(..len)).is_err(), "{len}");
+        }
+    }
+
+    #[test]
+    fn conflict_matches_documented_bytes_and_keeps_origin() {
+        assert_eq!(with_conflict(None), b"\xffrolled\x01\xffforked\x01"[..]);
+        let origin = Origin {
+            id: ClusterId([7; 16]),
+            initial: None,
+        };
+        for origin in [None, Some(origin)] {
+            let state = with_conflict(origin.as_ref());
+            assert!(has_conflict(&state) && !has_conflict(&rolled_back(origin.as_ref())));
+            let engine = None;
+            assert_eq!(HardState::decode(state), Ok(HardState { origin, engine }));
         }
     }
 

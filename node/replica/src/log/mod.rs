@@ -3,6 +3,7 @@
 pub(crate) mod cache;
 pub(crate) mod disk_space;
 pub(crate) mod entry_blocks;
+pub(crate) mod watermark_timer;
 pub(crate) mod write_pipeline;
 
 use std::time::Duration;

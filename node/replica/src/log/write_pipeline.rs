@@ -159,6 +159,11 @@ impl<M> WritePipeline<M> {
         !self.in_flight.is_empty()
     }
 
+    /// Returns whether a write is queued and not submitted yet.
+    pub(crate) fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
     /// Returns whether no write is queued or in flight.
     pub fn is_idle(&self) -> bool {
         self.in_flight.is_empty() && self.queued.is_empty()

@@ -258,6 +258,11 @@ impl Versions {
         }
     }
 
+    /// Returns whether `node` has reported release 0.1.3, which sends no digests of its program.
+    pub(crate) fn runs_last_release(&self, node: NodeId) -> bool {
+        matches!(self.reports.get(&node), Some(VersionReport::Runs(it, _)) if it.program.is_none())
+    }
+
     /// Returns whether `entry` has a command that this node cannot decode, although its schema does
     /// not show that. The sender may not know yet that this node runs another executable.
     fn has_undecodable(&self, from: NodeId, entry: &Entry) -> bool {

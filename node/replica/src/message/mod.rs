@@ -2,6 +2,7 @@
 
 pub(crate) mod admin_request;
 pub(crate) mod attachment;
+pub(crate) mod checksums;
 pub(crate) mod description;
 pub(crate) mod hello;
 pub(crate) mod impairment;

@@ -100,6 +100,12 @@ pub(crate) enum PeerMessage<M> {
     /// Durable states of the store `of`, in the body. For the sender's own store, they are its
     /// history. For another store, the body is the highest state that the sender has seen.
     DurableStates { of: StoreId },
+    /// Requests the checksums of the receiver's last committed entries, up to the index in the
+    /// attachment.
+    ChecksumQuery,
+    /// The response to a `ChecksumQuery`. The attachment holds the
+    /// [checksums](crate::message::checksums).
+    Checksums,
     /// Requests the members' addresses.
     MembersWanted,
     /// The response to `MembersWanted`: the members with their addresses.
@@ -223,6 +229,8 @@ impl<M: Message> PeerMessage<M> {
             | Self::PayloadSchema(_)
             | Self::StateChecksum
             | Self::DurableStates { .. }
+            | Self::ChecksumQuery
+            | Self::Checksums
             | Self::Version { .. } => Lane::Control,
         }
     }

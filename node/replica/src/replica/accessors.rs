@@ -384,6 +384,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.stopped.is_none()
             && self.transfers.is_empty()
             && self.log.blocks.is_idle()
+            && self.commit_checks.is_idle()
             && !self.log.disk_space.is_full()
             && (self.members.is_steady() || self.members.is_settled())
     }

@@ -26,6 +26,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.cx.now = now;
         self.cx.wall = wall;
+        if self.commit_checks.has_work(&self.log) {
+            self.advance_commit_checks();
+            if self.stopped.is_some() {
+                return;
+            }
+        }
         debug_assert!(
             !self.members.is_steady()
                 || self.members.has_no_work(self.engine.membership(), &self.cx),
@@ -57,6 +63,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.requests
                 .end_reads(self.cx.now, self.log.commit(), applied, &mut self.out.reads);
         }
+        self.write_watermark_if_due();
         if self.out.write.is_none() {
             self.out.write = self.log.next_write(now);
             self.release_held();
@@ -402,6 +409,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let timers = [
             self.tick_at(),
             requests.next_deadline(),
+            self.commit_checks.deadline(),
+            self.watermark_timer.deadline(&self.log),
             // A path for large frames is probed.
             self.cx.large_paths.deadline(),
             // The timer of the state machine is due, or the labels are proposed again.

@@ -13,10 +13,12 @@ use crate::applier::AnyApplier;
 use crate::applier::Applier;
 use crate::apply::Apply;
 use crate::cluster_version::ClusterVersion;
+use crate::commit_check::{CommitChecks, conflict_error};
 use crate::config::NodeConfig;
 use crate::context::Context;
 use crate::context::outputs::Outputs;
 use crate::context::stored_origin::{StoredOrigin, is_rolled_back};
+use crate::format::hard_state::has_conflict;
 use crate::frame_limit::FrameLimit;
 use crate::health_checks::HealthChecks;
 use crate::health_checks::commit_watch::CommitWatch;
@@ -24,6 +26,7 @@ use crate::large_frames::LargeFrames;
 use crate::leadership::placement::Placement;
 use crate::leadership::succession::Succession;
 use crate::log::LogState;
+use crate::log::watermark_timer::WatermarkTimer;
 use crate::log_time::LogClock;
 use crate::members::Members;
 use crate::members::bootstrap::Bootstrap;
@@ -99,9 +102,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             flow: config.flow(),
             options: engine,
         };
-        if is_rolled_back(&summary) {
-            return Err(rollback_error(node));
-        }
+        check_marks(node, &summary)?;
         let continuation = ClusterContinuation::in_log(&summary);
         let restoration = Restoration::in_log(&summary);
         let origin = StoredOrigin::recover(&mut summary, node)?;
@@ -144,6 +145,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             transfers: SnapshotTransfers::new(config.election_timeout_min),
             members: WatchedMembers::new(members),
             rollback: RollbackGuard::new(&engine, identity.store, restored),
+            commit_checks: CommitChecks::default(),
+            watermark_timer: WatermarkTimer::default(),
             unsupported_peers: UnsupportedPeers::default(),
             large_frames: LargeFrames::default(),
             frame_limit: FrameLimit::default(),
@@ -321,6 +324,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub const fn set_send_bytes_max(&mut self, bytes_max: usize) {
         self.frame_limit.set_bytes_max(bytes_max);
     }
+}
+
+/// Refuses a log in which an earlier run has recorded a conflict or a rollback.
+fn check_marks(node: NodeId, summary: &LogSummary) -> Result<(), StartError> {
+    if summary.hard_state.as_deref().is_some_and(has_conflict) {
+        return Err(conflict_error(node));
+    }
+    if is_rolled_back(summary) {
+        return Err(rollback_error(node));
+    }
+    Ok(())
 }
 
 /// Lets a log that a change of engine has created continue its cluster. A learner takes no part in

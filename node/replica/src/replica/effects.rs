@@ -106,7 +106,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             Self::provide_snapshot,
         );
         if let Some(cause) = self.effects.fatal.take() {
-            self.stop(cause);
+            if self.effects.is_conflict {
+                self.stop_for_conflict(&cause);
+            } else {
+                self.stop(cause);
+            }
         }
         self.effects.clear();
     }

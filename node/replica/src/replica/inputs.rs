@@ -153,6 +153,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 .measure(entries, self.log.compacted(), &mut self.cx);
         }
         let result = match (entries, load.purpose) {
+            (entries, LoadPurpose::Checksums(_) | LoadPurpose::Comparison(_)) => {
+                return self.loaded_for_commit_check(load.purpose, entries);
+            }
             (Ok(entries), LoadPurpose::Peer(to)) => {
                 self.log.blocks.store_loaded(to, load.epoch, entries);
                 return self.step(Event::Loaded { to });

@@ -7,6 +7,7 @@
 
 mod accessors;
 mod advance;
+mod committed_entries;
 mod comparison;
 mod construction;
 mod effects;
@@ -19,6 +20,7 @@ pub use construction::ReplicaSetup;
 use quorate_consensus_api::{Effects, Engine, Entry, Sent, StopCause};
 
 use crate::apply::Apply;
+use crate::commit_check::CommitChecks;
 use crate::comparison::Comparisons;
 use crate::context::Context;
 use crate::context::outputs::Outputs;
@@ -29,6 +31,7 @@ use crate::large_frames::LargeFrames;
 use crate::leadership::placement::Placement;
 use crate::leadership::succession::Succession;
 use crate::log::LogState;
+use crate::log::watermark_timer::WatermarkTimer;
 use crate::log_time::LogClock;
 use crate::members::learners::LearnerReports;
 use crate::members::steady::WatchedMembers;
@@ -90,6 +93,9 @@ pub struct Replica<E: Engine, P, R> {
     unsupported_peers: UnsupportedPeers,
     /// Detects a member that runs on an older state of its disk.
     rollback: RollbackGuard,
+    /// Detects a peer that has committed other entries than this node.
+    commit_checks: CommitChecks<E::Message>,
+    watermark_timer: WatermarkTimer,
     large_frames: LargeFrames,
     frame_limit: FrameLimit,
     commit_watch: CommitWatch,

@@ -35,6 +35,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if let TransportEvent::Connected(peer) = &arrival {
             self.rollback.peer_connected(*peer, &mut self.cx);
+            self.commit_checks.peer_connected(*peer);
         }
         match arrival {
             TransportEvent::Frame { from, frame } => self.handle_frame(from, frame),
@@ -123,6 +124,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         );
         self.cx.frames.truncate(sent);
         self.rollback.resend_history(from);
+        self.commit_checks.query_dropped(from);
     }
 
     /// Decodes a frame from `from`, and dispatches its message if it is admitted.
@@ -203,7 +205,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let requests = &mut self.requests;
         let engine = &mut self.engine;
         match message {
-            M::Engine(message) => self.handle_engine_message(from, store, message, body),
+            M::Engine(message) => self.engine_message_received(from, store, message, body),
             M::Forward { generation } => self.handle_forward(generation, from, body),
             M::ForwardRefused {
                 incarnation,
@@ -287,13 +289,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             M::ProbeAck(id) => probe_acknowledged(from, id, cx),
             M::InTransit(index) => self.large_frames.transit.record(from, index, engine, cx),
             M::Outcomes => self.outcomes_received(from, body),
+            M::ChecksumQuery => self.checksum_query_received(from, store, body),
+            M::Checksums => self.checksums_received(from, store, body),
             M::StateChecksum => {} // never admitted
         }
     }
 
     /// Passes a message and its entries to the engine. Drops it if the sender is suspected of a
     /// rollback, or if the disk is full.
-    fn handle_engine_message(
+    pub(super) fn handle_engine_message(
         &mut self,
         from: NodeId,
         store: StoreId,
@@ -615,6 +619,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         offset: u64,
         attachment: Attachment,
     ) {
+        if self.commit_checks.refuses_snapshot(from) {
+            return;
+        }
         let chunk = Chunk {
             mark,
             total,

@@ -27,6 +27,11 @@ const CLOCK_QUERY: u8 = 2;
 /// Bit that is set in the time of a clock query, and in no read ID.
 const CLOCK_QUERY_BIT: u64 = 1 << 63;
 
+// The messages about checksums have the form of the states of these stores. Release 0.1.3 ignores
+// the states of an unknown store, so a node can send them before it knows its peer's version.
+const CHECKSUM_QUERY: StoreId = StoreId(u128::from_le_bytes(*b"checksums wanted"));
+const CHECKSUMS: StoreId = StoreId(u128::from_le_bytes(*b"checksums listed"));
+
 /// The end of a version. Release 0.1.3 withholds leader placement, health queries and the path for
 /// large frames unless the first three bytes are 1. It ignores the other bytes.
 const VERSION_END: [u8; 7] = [1, 1, 1, 0, 0, 0, 0];
@@ -81,6 +86,8 @@ wire!(enum PeerMessage<M: Message> {
     Self::Hello => put_verdict(Subject::Hello, &[0_u8; 16], out),
     Self::StateChecksum => put_verdict(Subject::StateChecksum, &[0_u8; 16], out),
     Self::DurableStates { of } => put_verdict(Subject::DurableStates, of, out),
+    Self::ChecksumQuery => put_verdict(Subject::DurableStates, &CHECKSUM_QUERY, out),
+    Self::Checksums => put_verdict(Subject::DurableStates, &CHECKSUMS, out),
     Self::Version { version, asks } => {
         Subject::Version.put(out);
         version.put(out);
@@ -244,8 +251,10 @@ fn take_verdict<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
             <[u8; 16]>::take(from)?;
             PeerMessage::StateChecksum
         }
-        Subject::DurableStates => PeerMessage::DurableStates {
-            of: Wire::take(from)?,
+        Subject::DurableStates => match StoreId::take(from)? {
+            CHECKSUM_QUERY => PeerMessage::ChecksumQuery,
+            CHECKSUMS => PeerMessage::Checksums,
+            of => PeerMessage::DurableStates { of },
         },
         Subject::Version => {
             let version = Wire::take(from)?;

@@ -67,6 +67,14 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     };
     let to_reserved_stores = [
         (
+            PeerMessage::ChecksumQuery,
+            "0b 737461746573206f662073746f72653a 02 636865636b73756d732077616e746564",
+        ),
+        (
+            PeerMessage::Checksums,
+            "0b 737461746573206f662073746f72653a 02 636865636b73756d73206c6973746564",
+        ),
+        (
             PeerMessage::DurableStates { of: StoreId(7) },
             "0b 737461746573206f662073746f72653a 02 07000000000000000000000000000000",
         ),
