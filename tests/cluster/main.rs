@@ -32,7 +32,7 @@ mod status;
 mod tls_move;
 mod upgrades;
 
-use failures::{failover, faults, full_disk, last_write, restarts, rollbacks, termination};
+use failures::{conflicts, failover, faults, full_disk, last_write, restarts, rollbacks, termination};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};
@@ -56,6 +56,9 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         cluster_waits_for_the_only_intact_copy,
         majority_with_an_intact_copy_serves,
         hosted_group_waits_for_the_only_intact_copy,
+    }
+    conflicts {
+        hosted_group_with_replaced_entries_stops_at_each_start,
     }
     rollbacks {
         restarted_witness_still_finds_the_rollback,

@@ -7,6 +7,7 @@
 
 mod accessors;
 mod advance;
+mod committed_entries;
 mod comparison;
 mod construction;
 mod disk_faults;
@@ -20,6 +21,7 @@ pub use construction::ReplicaSetup;
 use quorate_consensus_api::{Effects, Engine, Entry, Sent, StopCause};
 
 use crate::apply::Apply;
+use crate::commit_check::CommitChecks;
 use crate::comparison::Comparisons;
 use crate::context::Context;
 use crate::context::outputs::Outputs;
@@ -30,6 +32,7 @@ use crate::large_frames::LargeFrames;
 use crate::leadership::placement::Placement;
 use crate::leadership::succession::Succession;
 use crate::log::LogState;
+use crate::log::watermark_timer::WatermarkTimer;
 use crate::log_time::LogClock;
 use crate::lost_tail::TailRecovery;
 use crate::members::learners::LearnerReports;
@@ -94,6 +97,9 @@ pub struct Replica<E: Engine, P, R> {
     rollback: RollbackGuard,
     /// Set while this node may lack entries that it has acknowledged.
     tail_recovery: Option<Box<TailRecovery>>,
+    /// Detects a peer that has committed other entries than this node.
+    commit_checks: CommitChecks<E::Message>,
+    watermark_timer: WatermarkTimer,
     large_frames: LargeFrames,
     frame_limit: FrameLimit,
     commit_watch: CommitWatch,
