@@ -7,9 +7,11 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_consensus_api::internal::ROLLBACK_PREFIX;
 use quorate_consensus_api::{
     Entry, GroupId, LogSummary, NodeId, Op, StartError, StopRecord, StorageError, StoreId,
 };
+use quorate_mutation::mutated;
 
 use crate::disk::read_only::ReadOnlyFolder;
 use crate::disk::{Folder, Lock};
@@ -83,6 +85,9 @@ pub struct Verdict {
     /// The error that a node would report if the directory was copied or moved. The content is
     /// intact regardless.
     pub copied: Option<StorageError>,
+    /// The error that a node would report if a log records that its disk was rolled back. The
+    /// content is intact regardless.
+    pub rolled_back: Option<StartError>,
     /// Log summary. In the directory of a host, the summary of group 0.
     pub outline: LogSummary,
     /// Warnings that the next start will report.
@@ -118,6 +123,22 @@ impl Verdict {
             .iter()
             .map(|(id, log)| (id.group, id.store(self.store), &log.summary))
     }
+}
+
+/// Returns the error for the first of `logs` that has a rollback mark, if any.
+fn rollback_error(logs: &Logs, node: NodeId) -> Option<StartError> {
+    if mutated("file/rollback-mark-unreported") {
+        return None;
+    }
+    let (id, _) = logs.iter().find(|(_, log)| {
+        let state = log.summary.hard_state.as_ref();
+        state.is_some_and(|state| state.starts_with(ROLLBACK_PREFIX))
+    })?;
+    let problem = format!(
+        "it has a rollback mark: the disk of node {node} was rolled back, or is an outdated copy, so the node does not start on it; \
+         put back the disk with the newest state, or treat the disk as lost"
+    );
+    Some(StartError::Log { node, problem }.in_group(id.group))
 }
 
 /// Returns the number of live entries in a log.
@@ -274,11 +295,15 @@ impl Inspection {
             .iter()
             .map(|(_, log)| entries_in(&log.summary))
             .sum();
+        let rolled_back = rollback_error(&recovery.logs, NodeId(owner.node));
+        let mut warnings = recovery.warnings;
+        warnings.extend(rolled_back.as_ref().map(ToString::to_string));
         Ok(Verdict {
             store: owner.store,
             copied,
+            rolled_back,
             outline: recovery.logs.first.summary.clone(),
-            warnings: recovery.warnings,
+            warnings,
             is_torn: recovery.last.is_torn,
             segments: recovery.segments.len(),
             entries,

@@ -1,10 +1,13 @@
 //! A host or a node that restarts on an older image of its disk. `tests/replica` covers the
 //! protocol.
 
-use quorate::config::RecoveryMode;
+use std::path::Path;
+
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
+use quorate::offline::Survivor;
 use quorate::{FileLog, Node, NodeId};
+use quorate_storage_file::inspect::Inspection;
 use quorate_tests::nodes::wait_until_stopped;
 use quorate_tests::sum::{Sum, count_to};
 use quorate_tests::wait::eventually;
@@ -16,7 +19,7 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     let setup = ClusterSetup::<E>::new("shop", IDS).for_hosts();
     let try_start = |id: u64, name: &str| {
         // The storage cannot distinguish an image of a whole disk from the original.
-        let config = short_segments().confirmed(RecoveryMode::AcceptMoved);
+        let config = short_segments().files_renumbered(true);
         let logs = SharedFileLog::open_with_config(setup.directory(name), config).unwrap();
         let host = setup.host_builder(id).storage(logs).start().unwrap();
         let node = host.group(7, IDS, Sum(0)).start();
@@ -78,7 +81,7 @@ pub(crate) async fn node_on_an_older_image_is_reported_by_its_peer<E: Engine>() 
     count_to(&node_1, 5).await;
     node_3.shutdown().await;
 
-    let config = short_segments().confirmed(RecoveryMode::AcceptMoved);
+    let config = short_segments().files_renumbered(true);
     let image = FileLog::open_with_config(setup.directory("image"), config).unwrap();
     let rolled_back = setup
         .builder_on(3, Sum(0), image)
@@ -87,8 +90,19 @@ pub(crate) async fn node_on_an_older_image_is_reported_by_its_peer<E: Engine>() 
         .unwrap();
     wait_until_stopped(&rolled_back).await;
     rolled_back.shutdown().await;
+    assert_tools_name_rollback_mark(&setup.directory("image")).await;
     wait_until_rollback_is_reported(&node_1).await;
     node_1.shutdown().await;
+}
+
+/// Checks the reports that `log verify` and `recover` print for `directory`.
+async fn assert_tools_name_rollback_mark(directory: &Path) {
+    let verdict = Inspection::open(directory).unwrap().verify(|_| ()).unwrap();
+    let error = verdict.rolled_back.unwrap().to_string();
+    assert!(error.contains("has a rollback mark"), "{error}");
+    assert!(verdict.warnings.contains(&error));
+    let report = Survivor::open(directory).await.unwrap().to_string();
+    assert!(report.contains("has a rollback mark"), "{report}");
 }
 
 /// Waits until `witness` reports the rollback as a problem of node 3.

@@ -33,7 +33,7 @@
 //! While any of these logs is being written, its hard state is the 8 bytes ff "create" 01.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::{Encoding, Optional, Rest};
+use quorate_consensus_api::internal::{Encoding, Optional, ROLLBACK_PREFIX, Rest};
 use quorate_consensus_api::{MessageError, Wire};
 
 use crate::origin::Origin;
@@ -42,8 +42,6 @@ use crate::origin::restoration::Restoration;
 
 /// Marks a hard state with an origin. No engine's hard state begins with these bytes.
 const ORIGIN_PREFIX: &[u8; 8] = b"\xfforigin\x01";
-/// Marks the hard state of a disk that was rolled back.
-const ROLLBACK_PREFIX: &[u8; 8] = b"\xffrolled\x01";
 /// Marks the hard state of a log that a change of engine has created.
 const CONTINUATION_PREFIX: &[u8; 8] = b"\xffengine\x01";
 /// Marks the hard state of a log that a restore or a recovery has created.
