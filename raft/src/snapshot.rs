@@ -22,7 +22,7 @@ impl Raft {
         let mut is_newer = mark.index > self.commit;
         is_newer |= mutated("raft/snapshot-of-the-past");
         if is_newer {
-            self.install(mark, effects);
+            self.install(from, mark, effects);
         }
         // Acknowledge now, so that the leader need not wait for the sender's report. Committed
         // entries match every leader's log (leader completeness).
@@ -41,7 +41,7 @@ impl Raft {
 
     /// Replaces the covered prefix of the log with the snapshot `mark`, and has the node restore
     /// the state machine.
-    fn install(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
+    fn install(&mut self, from: NodeId, mark: SnapshotMark, effects: &mut Effects<Message>) {
         let now = self.timers.now;
         let index = mark.index;
         let generation = mark.generation;
@@ -60,7 +60,16 @@ impl Raft {
             self.log
                 .write(now, Op::TruncateFrom(self.commit.next()), effects);
         }
-        self.log.compact(now, mark.clone(), index, effects);
+        // A snapshot that is found at a start may be this node's own. The log then has all its
+        // entries (log matching), and the node decides how many of them to retain.
+        let mut keeps_log = agrees && from == self.node;
+        keeps_log &= !mutated("raft/own-snapshot-drops-log");
+        let upto = if keeps_log {
+            self.log.compacted()
+        } else {
+            index
+        };
+        self.log.compact(now, mark.clone(), upto, effects);
         self.refresh_membership(effects);
         effects.restore = Some(mark);
         self.commit_upto(index, effects);

@@ -15,6 +15,7 @@ mod leadership;
 mod overwritten;
 mod placement;
 mod restored;
+mod retained_log;
 mod rolled_back;
 mod sessions;
 mod slow_snapshots;
@@ -46,6 +47,13 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         retained_log_is_released_on_catch_up_or_full_disk,
         compaction_of_retained_log_repeats_no_snapshot,
         compaction_frees_entries_from_before_restart,
+    }
+    retained_log {
+        member_with_full_disk_holds_no_log,
+        stalled_transfer_holds_no_log_and_catches_up_later,
+        retained_log_is_released_before_disk_is_full,
+        crash_before_log_records_own_snapshot_keeps_log,
+        crash_before_log_records_received_snapshot_drops_stale_entries needs Leader,
     }
     admin_requests {
         lost_admin_request_is_retried needs Leader,

@@ -13,7 +13,7 @@ use super::trio::{STEP, Trio};
 /// Starts three members, one of which lags and is receiving a snapshot. The transfer outlasts the
 /// next two snapshots of the other members. Also returns the IDs of the leader (node 1 without a
 /// leader) and of the lagging member.
-fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
+pub(super) fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
     let mut trio = Trio::<E>::with_config(
         0,
         NodeConfig::default()
@@ -31,7 +31,7 @@ fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
 }
 
 /// Proposes `count` commands at node `writer`, one per step.
-fn write<E: Engine>(trio: &mut Trio<E>, writer: u64, count: usize) {
+pub(super) fn write<E: Engine>(trio: &mut Trio<E>, writer: u64, count: usize) {
     for _ in 0..count {
         trio.propose(writer, 2);
         trio.advance(STEP);

@@ -75,6 +75,10 @@ pub(crate) struct SteppedReplica<E: Engine> {
     pub(crate) backlog: Vec<ApplyWork<u8>>,
     /// Whether each read of a snapshot for a peer fails.
     pub(crate) is_snapshot_unreadable: bool,
+    /// The store at the moment when the first own snapshot was durable, and not yet in the log.
+    pub(crate) store_at_snapshot: Option<Store>,
+    /// The number of bytes of a received snapshot that fit on the disk.
+    pub(crate) snapshot_room: usize,
     /// The snapshots that are being sent, by receiver.
     sending: BTreeMap<NodeId, Snapshot>,
     receiving: BTreeMap<NodeId, Vec<u8>>,
@@ -129,6 +133,8 @@ impl<E: Engine> SteppedReplica<E> {
             is_apply_stuck: false,
             backlog: Vec::new(),
             is_snapshot_unreadable: false,
+            store_at_snapshot: None,
+            snapshot_room: usize::MAX,
             sending: BTreeMap::new(),
             receiving: BTreeMap::new(),
         }
@@ -177,6 +183,8 @@ impl<E: Engine> SteppedReplica<E> {
                     membership: self.engine().membership().clone(),
                 };
                 self.store.snapshot = Some((mark.clone(), self.state.clone()));
+                self.store_at_snapshot
+                    .get_or_insert_with(|| self.store.clone());
                 self.replica.snapshot_taken(now, Ok(mark));
             }
             ApplyWork::Restore(mark) => {
@@ -239,6 +247,9 @@ impl<E: Engine> SteppedReplica<E> {
                 },
             ..
         } = write;
+        if offset as usize + bytes.len() > self.snapshot_room {
+            return;
+        }
         let received = self.receiving.entry(from).or_default();
         received.truncate(offset as usize);
         received.extend_from_slice(&bytes);

@@ -223,6 +223,15 @@ fn raft_priority_does_not_return_leadership_to_stuck_member() {
 
 /// Returns whether node `id` reports that it cannot read a snapshot.
 fn reports_unavailable_snapshot<E: Engine>(trio: &mut Trio<E>, id: u64) -> bool {
+    problem_kinds(trio, id, Findings::default()).contains(&ProblemKind::SnapshotUnavailable)
+}
+
+/// Returns the problems that node `id` reports, if its storage has these `findings`.
+pub(super) fn problem_kinds<E: Engine>(
+    trio: &mut Trio<E>,
+    id: u64,
+    findings: Findings,
+) -> Vec<ProblemKind> {
     let now = trio.now;
     let replica = trio.replica_mut(id);
     let standing = replica.standing();
@@ -245,9 +254,8 @@ fn reports_unavailable_snapshot<E: Engine>(trio: &mut Trio<E>, id: u64) -> bool 
         snapshot_failure: None,
         stopped: None,
     };
-    let report = replica.health_report(now, LogTime::ZERO, &status, Findings::default());
-    let mut kinds = report.problems.iter().map(|problem| problem.kind);
-    kinds.any(|kind| kind == ProblemKind::SnapshotUnavailable)
+    let report = replica.health_report(now, LogTime::ZERO, &status, findings);
+    report.problems.iter().map(|problem| problem.kind).collect()
 }
 
 pub(crate) fn leader_with_unreadable_snapshot_delegates_and_reports_it<E: Engine>() {

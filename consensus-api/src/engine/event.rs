@@ -101,8 +101,11 @@ pub enum Event<'a, M> {
         keep_from: Index,
     },
     /// A snapshot from a peer is durable in the snapshot storage.
+    ///
+    /// At a start, the node also reports a snapshot that its log has not recorded, which may be its
+    /// own. The engine should then compact nothing if the log certainly has the snapshot's entries.
     SnapshotReceived {
-        /// The peer that sent the snapshot.
+        /// The peer that sent the snapshot, or this node at a start.
         from: NodeId,
         /// The log prefix that the snapshot covers.
         mark: SnapshotMark,

@@ -37,7 +37,7 @@ pub enum Op {
     Put(Entry),
     /// Removes every entry up to and including `upto`, which is never beyond the newest snapshot.
     /// The storage keeps the generation of that entry, which an engine needs for the consistency
-    /// check of the first remaining entry.
+    /// check of the first remaining entry. Has no effect if the log is already compacted that far.
     Compact {
         /// The index of the last entry to remove.
         upto: Index,

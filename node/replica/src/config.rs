@@ -172,8 +172,9 @@ options! {
         /// Maximum bytes of log that are retained for a member that is receiving a snapshot or
         /// catching up after it. Choose more than the cluster writes while a snapshot crosses the
         /// slowest link. Otherwise that member needs snapshot after snapshot, and never catches up.
-        /// The limit also applies to an archiver. No log is retained for absent members, and a full
-        /// disk retains only `keep_bytes`. A value below `keep_bytes` has no effect.
+        /// The limit also applies to an archiver. No log is retained for a member that is absent,
+        /// has a full disk or makes no progress. A disk that is nearly full retains only
+        /// `keep_bytes`. A value below `keep_bytes` has no effect.
         keep_bytes_max: u64 = [1 GiB] in [0 ..],
         /// The node that sends snapshots while this node is the leader.
         snapshot_source: SnapshotSource = [SnapshotSource::Leader] in [any],

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use quorate_consensus_api::{Engine, Entry, Error, Event, Index, Membership, SnapshotMark, Time};
+use quorate_mutation::mutated;
 
 use crate::apply::Apply;
 use crate::apply::apply_queue::SECOND_ENTRY;
@@ -274,23 +275,19 @@ impl Apply {
     pub(crate) fn trim_log<M>(
         &mut self,
         new: Option<SnapshotMark>,
-        needed_by_transfers: Index,
+        needed_by_members: Index,
         log: &LogState<M>,
         log_clock: &LogClock,
         cx: &mut Context,
     ) -> Option<Event<'static, M>> {
         let retention = &mut self.retention;
-        // On a full disk, freeing space has priority.
-        let needed = if log.disk_space.is_full() {
+        // Freeing space has priority, before the log has to use the disk's reserve.
+        let mut lacks_space = self.history.lacks_space(log);
+        lacks_space &= log.disk_space.is_full() || !mutated("node/log-retained-on-low-disk");
+        let needed = if lacks_space {
             NO_INDEX
         } else {
-            let by_members = retention.lowest_needed(cx.now).min(needed_by_transfers);
-            // An archive is optional, so it gets none of a disk's last space.
-            if self.history.is_disk_low {
-                by_members
-            } else {
-                by_members.min(retention.lowest_archiving(cx.now))
-            }
+            needed_by_members.min(retention.lowest_archiving(cx.now))
         };
         let is_free = |mark: &mut SnapshotMark| needed > mark.index;
         let mark = new.or_else(|| retention.retained_behind.take_if(is_free))?;

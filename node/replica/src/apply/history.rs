@@ -223,6 +223,11 @@ impl Apply {
         }
     }
 
+    /// Records that the log has kept its entries behind the snapshot `mark` of the start.
+    pub(crate) fn hold_behind(&mut self, mark: SnapshotMark) {
+        self.history.held_behind = Some(mark);
+    }
+
     /// Schedules another compaction behind the newest snapshot.
     pub(super) fn compact_again(&mut self) {
         if let Some(mark) = self.history.held_behind.take() {

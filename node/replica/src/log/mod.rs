@@ -1,6 +1,7 @@
 //! [`LogState`]: the replica's view of its log: cached entries, pending writes and free space.
 
 pub(crate) mod cache;
+mod commit_record;
 pub(crate) mod disk_space;
 pub(crate) mod entry_blocks;
 pub(crate) mod write_pipeline;
@@ -12,6 +13,7 @@ use quorate_consensus_api::{Batch, Effects, Index, Op, Time, WriteSeq};
 use quorate_mutation::mutated;
 
 use self::cache::Cache;
+use self::commit_record::CommitRecord;
 use self::disk_space::DiskSpaceMonitor;
 use self::entry_blocks::EntryBlocks;
 use self::write_pipeline::WritePipeline;
@@ -26,6 +28,7 @@ pub(crate) struct LogState<M> {
     commit: Index,
     /// The highest commit index that is written to the log, or queued for it.
     watermark: Index,
+    pub(crate) commit_record: CommitRecord,
     /// The last compacted index.
     compacted: Index,
     pub(crate) cache: Cache,
@@ -45,6 +48,7 @@ impl<M> LogState<M> {
         Self {
             commit,
             watermark: commit,
+            commit_record: CommitRecord::new(commit),
             compacted,
             cache: Cache::new(config.cache_bytes_max),
             writes: WritePipeline::default(),

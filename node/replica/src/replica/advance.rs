@@ -221,18 +221,32 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 &mut self.cx,
             );
         }
+        if self.log.commit_record.limit().is_some() && !self.wants_snapshot() {
+            self.log.commit_record.end_wait();
+        }
+        if self.dispatch_committed() && self.wants_snapshot() {
+            self.begin_snapshot();
+        }
+    }
+
+    /// Dispatches committed entries to the state machine. Returns `false` if the next entry is being
+    /// read, or if the replica has stopped.
+    #[inline]
+    fn dispatch_committed(&mut self) -> bool {
         let durable = self.log.durable_commit();
         self.apply.queue.mark_durable_upto(durable);
-        loop {
+        let limit = self.log.commit_record.limit();
+        while limit.is_none_or(|limit| self.apply.queue.next() <= limit) {
             let entry = match self.apply.next_entry(durable, &self.log, &mut self.cx) {
                 NextEntry::Ready(entry) => entry,
-                NextEntry::Loading => return,
+                NextEntry::Loading => return false,
                 NextEntry::Unavailable => break,
             };
             if entry.index == Index(1)
                 && let Err(cause) = self.members.before_log.check(&self.cx)
             {
-                return self.stop(cause);
+                self.stop(cause);
+                return false;
             }
             self.apply
                 .dispatch(&entry, durable, self.engine.membership(), &self.cx);
@@ -249,12 +263,39 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         self.requests
             .mark_dispatched_before(self.apply.queue.next());
-        if !self.comparisons.as_ref().is_some_and(|it| it.holds_copy())
-            && self
-                .apply
-                .begin_snapshot_if_due(durable, &self.engine, &self.log, &self.cx)
+        true
+    }
+
+    /// Returns whether a snapshot is due, and no comparison holds a copy of the state.
+    #[inline]
+    fn wants_snapshot(&self) -> bool {
+        self.apply.queue.is_snapshot_due()
+            && !self.comparisons.as_ref().is_some_and(|it| it.holds_copy())
+    }
+
+    /// Requests the snapshot that is due, once the log has all that the snapshot depends on.
+    #[cold]
+    fn begin_snapshot(&mut self) {
+        // A full disk has no retained log to protect, and needs the snapshot at once.
+        let mut needs_record = E::CAPABILITIES.holes && !self.log.disk_space.is_full();
+        needs_record &= !mutated("node/snapshot-before-commit-record");
+        if needs_record {
+            let log = &mut self.log;
+            let (last, commit) = (self.apply.queue.next().prev(), log.commit());
+            let record = &mut log.commit_record;
+            if !record.ensure(last, commit, &log.writes, &mut self.effects) {
+                return log.take_writes(&mut self.effects, &mut self.cx.origin);
+            }
+        }
+        let durable = self.log.durable_commit();
+        if self
+            .apply
+            .begin_snapshot_if_due(durable, &self.engine, &self.log, &self.cx)
         {
             self.out.apply.push(ApplyWork::Snapshot);
+        }
+        if self.log.commit_record.end_wait() {
+            self.dispatch_committed();
         }
     }
 
@@ -271,13 +312,30 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Compacts the log behind the snapshot `new`, or with `None` behind the previous snapshot.
     #[cold]
     pub(super) fn trim_log(&mut self, new: Option<SnapshotMark>) {
-        let needed = self.transfers.lowest_needed_index();
+        let needed = self.lowest_needed_by_members();
         if let Some(event) =
             self.apply
                 .trim_log(new, needed, &self.log, &self.log_clock, &mut self.cx)
         {
             self.step(event);
         }
+    }
+
+    /// Returns the lowest index that is needed by a member that makes progress.
+    fn lowest_needed_by_members(&mut self) -> Index {
+        let now = self.cx.now;
+        let peers = self.peer_progress();
+        let retention = &mut self.apply.retention;
+        for peer in peers {
+            retention.record_matched(peer.peer, peer.matched);
+        }
+        let has_room = |member| {
+            !self.succession.has_reported_full_disk(member)
+                || mutated("node/log-retained-without-progress")
+        };
+        let by_entries = retention.lowest_needed(now, has_room);
+        let is_served = |member| has_room(member) && !retention.is_stalled(now, member);
+        by_entries.min(self.transfers.lowest_needed_index(is_served))
     }
 
     /// Resends the chunks that have timed out, ends failed transfers, and checks the delegated
@@ -305,9 +363,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// `None` after a failure.
     pub(super) fn snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         if let Some(upto) = upto {
-            self.apply
-                .retention
-                .retain_for(self.cx.now, to, upto.next());
+            self.apply.retention.record_snapshot(self.cx.now, to, upto);
         }
         self.step(Event::SnapshotSent { to, upto });
     }

@@ -189,8 +189,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         {
             // The snapshot was complete, but the node stopped before the log recorded it.
             let from = self.cx.identity.node;
-            self.step(Event::SnapshotReceived { from, mark });
+            self.step(Event::SnapshotReceived {
+                from,
+                mark: mark.clone(),
+            });
             self.out.apply.clear(); // the state machine has already restored the snapshot
+            // The engine has kept the log if it is certain that the log has the snapshot's entries.
+            let keep_from = self.log.compacted().next();
+            if (keep_from..=self.cx.engine_status.commit).contains(&mark.index) {
+                self.apply.hold_behind(mark.clone());
+                self.step(Event::SnapshotTaken { mark, keep_from });
+            }
         }
         self.step(Event::Applied(restored));
     }

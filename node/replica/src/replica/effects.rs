@@ -33,8 +33,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if !self.buffers.sent.is_empty() {
                 let mut sent = std::mem::take(&mut self.buffers.sent);
                 let last = self.cx.engine_status.last;
+                // A leader sends entries that nobody has asked for.
+                let is_requested = !(E::CAPABILITIES.leader && self.cx.leads());
                 for block in &sent {
-                    self.apply.retention.record_sent(self.cx.now, block, last);
+                    let retention = &mut self.apply.retention;
+                    retention.record_sent(self.cx.now, block, last, is_requested);
                 }
                 self.step_engine(Event::Sent(&sent));
                 sent.clear();

@@ -630,6 +630,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.transfers.handle_ack(from, index, offset, &mut self.cx) {
             self.transfers.failures.clear();
             self.end_transfer(from, Some(index));
+        } else if self.transfers.sending.is_sending(from) {
+            let retention = &mut self.apply.retention;
+            retention.record_chunk_acknowledged(self.cx.now, from, offset);
         }
     }
 
@@ -652,6 +655,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .handle_progress(by, to, progress, &mut self.cx)
         {
             self.snapshot_sent(to, Some(upto));
+        } else if progress == TransferProgress::InProgress {
+            let retention = &mut self.apply.retention;
+            retention.record_delegated_progress(self.cx.now, to);
         }
     }
 }

@@ -68,11 +68,13 @@ impl Delegations {
         self.delegated.insert(to, Delegated { by, least, until });
     }
 
-    /// Returns the lowest index that a receiver may need after a delegated snapshot.
-    pub(crate) fn lowest_needed_index(&self) -> Index {
+    /// Returns the lowest index that a receiver may need after a delegated snapshot, among the
+    /// receivers for which `is_served` holds.
+    pub(crate) fn lowest_needed_index(&self, is_served: impl Fn(NodeId) -> bool) -> Index {
         self.delegated
-            .values()
-            .map(|delegated| delegated.least.next())
+            .iter()
+            .filter(|(to, _)| is_served(**to))
+            .map(|(_, delegated)| delegated.least.next())
             .min()
             .unwrap_or(NO_INDEX)
     }
@@ -173,8 +175,8 @@ mod tests {
         );
         assert_eq!(
             (
-                delegated().lowest_needed_index(),
-                delegations.lowest_needed_index()
+                delegated().lowest_needed_index(|_| true),
+                delegations.lowest_needed_index(|_| true)
             ),
             (Index(8), NO_INDEX),
             "entries are retained only while the transfer is delegated"

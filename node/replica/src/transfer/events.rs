@@ -154,6 +154,7 @@ impl SnapshotTransfers {
             }
             Ok(chunk) => {
                 if self.sending.record_sent(cx.now, to, &chunk) {
+                    apply.retention.record_chunk_sent(cx.now, to);
                     let Chunk {
                         mark,
                         total,

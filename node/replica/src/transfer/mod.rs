@@ -133,11 +133,12 @@ impl SnapshotTransfers {
             .min(self.deferred.next_deadline())
     }
 
-    /// Returns the lowest index that a peer will need after a snapshot in flight.
-    pub(crate) fn lowest_needed_index(&self) -> Index {
+    /// Returns the lowest index that a peer will need after a snapshot in flight. `is_served` says
+    /// whether the log is retained for a peer.
+    pub(crate) fn lowest_needed_index(&self, is_served: impl Fn(NodeId) -> bool) -> Index {
         self.sending
-            .lowest_needed_index()
-            .min(self.delegations.lowest_needed_index())
+            .lowest_needed_index(&is_served)
+            .min(self.delegations.lowest_needed_index(&is_served))
     }
 
     /// Starts sending this node's newest snapshot to `to`, after the backoff of a failed read.
@@ -337,7 +338,7 @@ mod tests {
             assert_eq!(std::mem::take(&mut cx.actions).len(), 1);
             assert!(transfers.end(to, None, &mut cx));
             transfers.send(to, &mut cx);
-            assert!(cx.actions.is_empty() && transfers.lowest_needed_index() > Index(1));
+            assert!(cx.actions.is_empty() && transfers.lowest_needed_index(|_| true) > Index(1));
             let backoff = transfers.sending.next_deadline().since(cx.now);
             cx.now = cx.now + backoff;
             assert_eq!(transfers.retry(&mut cx), None);
@@ -352,7 +353,7 @@ mod tests {
         let [by, to] = [2, 3].map(NodeId);
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.delegate(to, by, Index(9), &mut cx);
-        assert!(cx.actions.is_empty() && transfers.lowest_needed_index() == Index(10));
+        assert!(cx.actions.is_empty() && transfers.lowest_needed_index(|_| true) == Index(10));
         assert_eq!(
             transfers.handle_progress(by, to, TransferProgress::Failed, &mut cx),
             None

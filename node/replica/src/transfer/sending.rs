@@ -43,6 +43,8 @@ struct OutgoingTransfer {
     offset: u64,
     /// Number of consecutive attempts without progress.
     attempts: u32,
+    /// Number of times that the peer has lost chunks that it had acknowledged.
+    rewinds: u32,
     /// The time at which the chunk in flight was sent.
     sent_at: Time,
     /// The current timeout for an acknowledgement.
@@ -100,6 +102,9 @@ const WHILE_READING: Time = Time::MAX;
 const ATTEMPTS_MAX: u32 = 10;
 /// Number of consecutive unacknowledged attempts after which progress reports to the leader stop.
 const UNACKNOWLEDGED_MAX: u32 = 2;
+/// Number of rewinds after which progress reports to the leader stop. A peer that has no room for the
+/// snapshot begins again and again, and the leader retains its log as long as it gets reports.
+const REWINDS_MAX: u32 = 3;
 /// Upper limit of the timeout, which doubles with each retry, as a multiple of the initial timeout.
 const TIMEOUT_FACTOR_MAX: u32 = 16;
 /// Time for which a peer may be unreachable before its transfer fails, as a multiple of the initial
@@ -180,6 +185,7 @@ impl OutgoingTransfers {
             total: 0,
             offset: 0,
             attempts: 0,
+            rewinds: 0,
             sent_at: Time::ZERO,
             timeout: self.retry_after,
             retry_at: WHILE_READING,
@@ -217,7 +223,7 @@ impl OutgoingTransfers {
                 && delegation.report_at <= now
             {
                 delegation.report_at = now + interval;
-                if sending.attempts < UNACKNOWLEDGED_MAX {
+                if sending.attempts < UNACKNOWLEDGED_MAX && sending.rewinds < REWINDS_MAX {
                     return Some((delegation.leader, *to));
                 }
             }
@@ -288,6 +294,7 @@ impl OutgoingTransfers {
         } else {
             sending.attempts + 1
         };
+        sending.rewinds += u32::from(offset < sending.offset);
         sending.offset = offset;
         sending.retry_at = WHILE_READING;
         // Some transports report only lost connections, so an acknowledgement marks the peer as
@@ -330,13 +337,15 @@ impl OutgoingTransfers {
 
     /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first
     /// chunk is being read needs index 1. A postponed transfer needs no entry, because the disk may
-    /// be short of space.
-    pub(crate) fn lowest_needed_index(&self) -> Index {
+    /// be short of space. From its first chunk on, a transfer counts only if `is_served` holds for
+    /// its peer.
+    pub(crate) fn lowest_needed_index(&self, is_served: impl Fn(NodeId) -> bool) -> Index {
         let after = self
             .sending
-            .values()
-            .filter(|sending| !sending.is_postponed())
-            .map(|sending| sending.index.unwrap_or_default().next());
+            .iter()
+            .filter(|(_, sending)| !sending.is_postponed())
+            .filter(|(to, sending)| sending.index.is_none() || is_served(**to))
+            .map(|(_, sending)| sending.index.unwrap_or_default().next());
         after.min().unwrap_or(NO_INDEX)
     }
 

@@ -159,6 +159,11 @@ impl Succession {
         self.restoring_since = is_restoring.then_some(self.restoring_since.unwrap_or(cx.now));
     }
 
+    /// Returns whether `member` has recently reported that its disk is full.
+    pub(crate) fn has_reported_full_disk(&self, member: NodeId) -> bool {
+        self.reports.of(member) == Some(Impairment::DiskFull)
+    }
+
     /// Records the impairment that `from` reports.
     pub(crate) fn report_received(&mut self, from: NodeId, impairment: Impairment) {
         self.reports.record(from, impairment);

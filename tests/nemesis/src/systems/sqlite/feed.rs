@@ -47,8 +47,8 @@ impl Feed {
 
     /// Reads the next page from `member`, or from another member if `member` no longer has it.
     ///
-    /// A member loses its earlier log when it receives a snapshot, or crashes at the end of its own
-    /// snapshot. So all members may lack the page, and the consumer then reads the state again.
+    /// A member loses its earlier log when it receives a snapshot. If all members lack the page, the
+    /// consumer reads the state again, and [`check_gaps`](Self::check_gaps) fails the run.
     pub(super) fn advance(&mut self, connector: &Connector<'_>, member: u64) -> Result<()> {
         let mut members = connector.cluster.members();
         members.sort_by_key(|other| *other != member);
@@ -75,12 +75,11 @@ impl Feed {
         self.position = state.position;
     }
 
-    /// Fails after a second gap, or a gap with most of the orders. A gap needs a crash in the few
-    /// milliseconds after a snapshot, so a run with several gaps has another cause.
+    /// Fails after any gap: no crash drops the log that the members retain.
     pub(super) fn check_gaps(&self) -> Result<()> {
         let (gaps, total) = (&self.gaps, self.numbers.len());
         ensure!(
-            gaps.len() <= 1 && gaps.iter().all(|orders| *orders <= total / 2),
+            gaps.is_empty(),
             "the feed has skipped {gaps:?} of {total} orders"
         );
         Ok(())
@@ -131,18 +130,10 @@ mod tests {
     }
 
     #[test]
-    fn second_gap_is_rejected() {
+    fn any_gap_is_rejected() {
         let mut consumer = feed(&[1, 2]);
-        consumer.skip_to(feed(&[1, 2, 3]));
         assert!(consumer.check_gaps().is_ok());
-        consumer.skip_to(feed(&[1, 2, 3, 4]));
-        assert!(consumer.check_gaps().is_err());
-    }
-
-    #[test]
-    fn gap_with_most_orders_is_rejected() {
-        let mut consumer = feed(&[1]);
-        consumer.skip_to(feed(&[1, 2, 3]));
+        consumer.skip_to(feed(&[1, 2]));
         assert!(consumer.check_gaps().is_err());
     }
 }
