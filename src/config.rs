@@ -22,7 +22,7 @@ pub use quorate_raft::RaftConfig;
 pub use quorate_registers::RegistersConfig;
 #[cfg(feature = "file")]
 #[doc(inline)]
-pub use quorate_storage_file::{FileLogConfig, RecoveryMode};
+pub use quorate_storage_file::{CopyId, FileLogConfig, RecoveryMode};
 #[cfg(feature = "tcp")]
 #[doc(inline)]
 pub use quorate_transport_tcp::TcpConfig;

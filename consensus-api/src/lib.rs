@@ -128,6 +128,7 @@ pub use log::entry::{Commands, Entry, EntryKind, ProposalId};
 pub use log::session::{SessionId, SessionOp};
 pub use log::summary::{LogSummary, Run};
 pub use membership::{Membership, MembershipError};
+pub use primitives::copy_id::CopyId;
 pub use primitives::identity::{
     ClusterId, ClusterName, EngineName, GroupId, Identity, Incarnation, NodeId, StoreId,
 };

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_consensus_api::StoreId;
+use quorate_consensus_api::{CopyId, StoreId};
+use quorate_mutation::mutated;
 use quorate_options::options;
 
 options! {
@@ -49,13 +50,6 @@ options! {
     }
 }
 
-impl FileLogConfig {
-    /// Returns whether a directory that looks like a copy is accepted.
-    pub(crate) fn accepts_copies(&self) -> bool {
-        self.files_renumbered || self.confirmed == RecoveryMode::AcceptMoved
-    }
-}
-
 /// The operator's decision about a log that would be rejected at startup. Each error about a
 /// damaged log names the store ID.
 ///
@@ -72,9 +66,11 @@ pub enum RecoveryMode {
     /// Accepts only an intact log in its original directory. The default.
     #[default]
     Strict,
-    /// Accepts a directory that was moved or copied. The directory must hold the node's newest
-    /// state, and no other copy may ever be used again. Set this mode for one start only.
-    AcceptMoved,
+    /// Accepts the moved or copied directory with this ID, which
+    /// [`StorageError::Moved`](quorate_consensus_api::StorageError::Moved) names. The directory must
+    /// hold the node's newest state, and no other copy may ever be used again. A later copy has
+    /// another ID, and is refused even if the mode stays set.
+    AcceptMoved(CopyId),
     /// Lets a node with a damaged log rejoin the cluster automatically, without the log's content.
     /// All files but the snapshots are renamed to `*.aside`, and the node starts a new store in
     /// quarantine. The node cannot vote, and its messages do not count, until the cluster has
@@ -102,6 +98,14 @@ pub enum RecoveryMode {
 }
 
 impl RecoveryMode {
+    /// Returns whether this mode accepts the directory `copy`.
+    pub(crate) fn accepts(self, copy: CopyId) -> bool {
+        if mutated("file/confirmation-admits-any-copy") {
+            return matches!(self, Self::AcceptMoved(_));
+        }
+        self == Self::AcceptMoved(copy)
+    }
+
     /// Returns whether this mode allows truncating a damaged log of `store`.
     pub(crate) fn truncates(self, store: StoreId) -> bool {
         self == Self::UnsafeTruncate(store)

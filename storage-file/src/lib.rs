@@ -214,6 +214,7 @@ pub use config::{FileLogConfig, RecoveryMode};
 pub use groups::{GroupLog, SharedFileLog};
 pub use log::FileLog;
 pub use owner::log_owner;
+pub use quorate_consensus_api::CopyId;
 pub use reader::FileReader;
 pub use snapshots::FileSnapshots;
 pub use stopped::StoppedLog;

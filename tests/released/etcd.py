@@ -13,7 +13,7 @@ from base64 import b64encode
 from pathlib import Path
 from urllib.request import Request, urlopen
 
-from common import CERTIFICATES, ENGINES, PATIENCE, Processes, as_originals, expect, free_ports, output_of, reserved, wait_for
+from common import CERTIFICATES, ENGINES, PATIENCE, Processes, accepting_flag, as_originals, expect, free_ports, output_of, reserved, wait_for
 from etcd_client import call, stream
 
 ALL_KEYS = {1: b"\0", 2: b"\0"}
@@ -403,7 +403,8 @@ def recovery(program):
 
         (directory / "cluster/n1").rename(directory / "original")
         shutil.copytree(directory / "original", directory / "cluster/n1", ignore=shutil.ignore_patterns("*.new", "log.old"))
-        for flag in ("--accept-moved-data", "--rejoin-if-damaged"):
+        refused = processes.start(program, *next(members.flags()), env=ENVIRONMENT)
+        for flag in (accepting_flag(processes, refused), "--rejoin-if-damaged"):
             expect("the exit code", 0, processes.stop(serve(members, flag)))
 
         restored = alone(processes, program, directory / "restored", "raft")

@@ -26,7 +26,7 @@ def same(words, expected, found):
 def open_directory(kv, folder, engine, answers):
     """A cluster of the released kv goes on in another place, at other addresses, with every answer that it gave."""
     with Processes() as processes:
-        cluster = Cluster(processes, kv, folder, ["--accept-moved-data"])
+        cluster = Cluster(processes, kv, folder, moved=(1, 2, 3))
         for id in cluster.client:
             cluster.start(id)
         connections = [cluster.connect(id) for id in cluster.client]
@@ -46,7 +46,7 @@ def open_directory(kv, folder, engine, answers):
 
 def open_zones(kv, quorate, folder, expected):
     """A cluster keeps its ID and its keys. Its log has labels, a timer, and writes of `quorate bench`."""
-    with cli.operating_kv(quorate, kv, folder, "--accept-moved-data") as (operator, cluster):
+    with cli.operating_kv(quorate, kv, folder, moved=(1, 2, 3)) as (operator, cluster):
         members = [{"zone": f"zone-{id}"} for id in cluster.client]
         status = {"cluster_id": expected["cluster_id"], "engine": expected["engine"], "members": members}
         wait_for("the status of all members", lambda: operator.json([{"status": status}] * 3, "status"))
@@ -86,7 +86,7 @@ def write_members(kv, quorate, directory):
 
 
 def open_members(kv, quorate, directory, addresses):
-    with reserved(addresses), cli.operating_kv(quorate, kv, directory, "--accept-moved-data", ids=range(1, 6), joins=(4, 5),
+    with reserved(addresses), cli.operating_kv(quorate, kv, directory, moved=range(2, 6), ids=range(1, 6), joins=(4, 5),
                                                addresses=addresses, down=(1,)) as (operator, cluster):
         members = [{"node": "2", "votes": True}, {"node": "3", "votes": True}, {"node": "4", "votes": True, "address": addresses[3]},
                    {"node": "5", "votes": False, "address": addresses[4]}]
@@ -98,8 +98,8 @@ def open_members(kv, quorate, directory, addresses):
         wait_for("a write of the new voters", lambda: expect("SET", "OK", cluster.connect(4).ask("SET", "later", "1")))
 
 
-def expect_rolled_back(cluster, *flags):
-    cluster.start(3, flags)
+def expect_rolled_back(cluster):
+    cluster.start(3)
     node = cluster.members.pop(3)
     expect("the exit code of the node whose disk was rolled back", 1, node.wait(PATIENCE))
     printed = cluster.processes.words_of(node)
@@ -117,7 +117,8 @@ def write_rolled_back(kv, quorate, directory):
         cluster.processes.stop(cluster.members[3])
         shutil.rmtree(directory / "node-3")
         shutil.move(f"{image}/node-3", directory)
-        expect_rolled_back(cluster, "--accept-moved-data")
+        cluster.moved.add(3)
+        expect_rolled_back(cluster)
         cluster.stop()
     return {"rolled_back": "20"}
 
@@ -125,7 +126,7 @@ def write_rolled_back(kv, quorate, directory):
 def open_rolled_back(kv, directory, count):
     """No member runs that remembers the later state, so only the mark in the log can keep member 3 from starting."""
     with Processes() as processes:
-        cluster = Cluster(processes, kv, directory, ["--accept-moved-data"])
+        cluster = Cluster(processes, kv, directory, moved=(1, 2, 3))
         expect_rolled_back(cluster)
         cluster.start(1)
         cluster.start(2)
@@ -242,7 +243,7 @@ def discovery(kv, quorate):
             return processes.start(
                 kv, "serve", "--engine", "raft", "--cluster", "found", "--data", folder / f"machine-{number}", "--secret-file", folder / "secret",
                 "--seeds", ", ".join(f"127.0.0.1:{port}" for port in peers), "--expect", 1, "--voters", 1, "--no-bootstrap",
-                "--leave-on-stop", "--no-follow-moves", "--peer-listen", f"127.0.0.1:{peers[number]}",
+                "--leave-on-stop", "--peer-listen", f"127.0.0.1:{peers[number]}",
                 "--listen", f"127.0.0.1:{clients[number]}", "--http", f"127.0.0.1:{pages[number]}")
 
         def expect_members(*roles):

@@ -7,8 +7,8 @@ use std::{fmt, io};
 use quorate_text::program_name;
 use thiserror::Error;
 
-use crate::StoreId;
 use crate::explanation::{Explain, Explanation};
+use crate::{CopyId, StoreId};
 
 /// The error of a log storage or a snapshot storage.
 #[derive(Clone, Error)]
@@ -58,6 +58,8 @@ pub enum StorageError {
         recorded: String,
         /// The value at the current place.
         current: String,
+        /// The ID by which the operator can confirm this copy.
+        copy: CopyId,
         /// The action that the operator should take.
         remedy: &'static str,
     },
@@ -117,8 +119,8 @@ impl Explain for StorageError {
                     None => damage,
                 }
             }
-            Self::Moved { path, property, recorded, current, remedy } => Explanation::new(format!(
-                "{} was copied or moved, or its file system has changed: its {property} was {recorded}, and is now {current}",
+            Self::Moved { path, property, recorded, current, copy, remedy } => Explanation::new(format!(
+                "{} was copied or moved, or its file system has changed: its {property} was {recorded}, and is now {current} (copy ID {copy})",
                 path.display()
             ))
             .with_remedy(remedy),

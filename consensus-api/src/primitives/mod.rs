@@ -1,5 +1,6 @@
 //! The value types that all other modules use: IDs, log positions and time.
 
+pub(crate) mod copy_id;
 pub(crate) mod display;
 pub(crate) mod identity;
 pub(crate) mod position;

@@ -50,8 +50,8 @@ options! {
         /// Whether a member is dialled at a new address that gossip reports. A machine started from
         /// an older disk image of a member is indistinguishable from a moved member, and can cause
         /// the loss of acknowledged writes. If `false`, the cluster waits until an operator sets
-        /// the address. Use the same value on each machine.
-        follow_moves: bool = [true] in [any],
+        /// the address. Enable it only if no disk is ever copied. Use the same value on each machine.
+        follow_moves: bool = [false] in [any],
         /// The shared secret that encrypts the datagrams between machines. Without a secret, any
         /// host that reaches the port can join the cluster and spread wrong addresses.
         secret: Option<Secret> = [None] in [any],

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use quorate_consensus_api::health::Condition;
 use quorate_consensus_api::{Address, Error, NodeId, StateMachine};
 use quorate_lock::lock;
+use quorate_mutation::mutated;
 use quorate_node::Node;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -122,7 +123,7 @@ impl DiscoveryConfig {
         let policy = Policy {
             voters: profile.voters,
             replace_after: self.replace_after,
-            follows_moves: self.follow_moves,
+            follows_moves: self.follow_moves || mutated("discovery/moves-always-followed"),
         };
         let agent = Agent::new(
             state,

@@ -40,8 +40,8 @@
 //!   a cluster with a member list, keeps its node ID, and the other machines join it.
 //! * **Voters are spread over zones**, and a voter that stops gives its vote to a standby.
 //! * **Gossip is a hint.** Gossip reports addresses and suspected machines, but only the log
-//!   decides the membership. However, a member that is followed to an older image of its disk can
-//!   lose acknowledged writes: see [`DiscoveryConfig::follow_moves`].
+//!   decides the membership. A machine at a new address may run on an older image of a member's
+//!   disk, so by default an operator confirms each move: see [`DiscoveryConfig::follow_moves`].
 //!
 //! `docs/discovery.md` has the procedures, and examples for three machines and for Kubernetes.
 

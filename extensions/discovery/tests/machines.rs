@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use quorate::admin::Membership;
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::transport::Secret;
 use quorate::{FileLog, Node, NodeConfig, NodeId, Raft, Tcp};
 use quorate_discovery::{Assignment, Discovery, DiscoveryConfig, Machine};
@@ -102,11 +102,11 @@ impl Fixture {
             Tcp::listen(&address).await.ok()
         })
         .await;
-        // With `AcceptMoved`, a copied directory behaves like a whole-disk image, which the storage
+        // With `files_renumbered`, a copied directory behaves like a whole-disk image, which the storage
         // cannot detect.
         let log = FileLogConfig::default()
             .segment_bytes(1 << 20)
-            .confirmed(RecoveryMode::AcceptMoved);
+            .files_renumbered(true);
         let builder = Node::builder("site", assignment.node, assignment.members, Sum::default())
             .engine::<Raft>()
             .config(NodeConfig::default().request_timeout(TIMEOUT / 3))
@@ -196,6 +196,7 @@ async fn machines_joining_concurrently_get_distinct_node_ids() {
 #[tokio::test]
 async fn cluster_restarted_at_new_addresses_recovers() {
     let mut fixture = Fixture::new(None);
+    fixture.config = fixture.config.follow_moves(true);
     for running in fixture.start_three().await {
         running.stop().await;
     }
@@ -218,6 +219,7 @@ async fn cluster_restarted_at_new_addresses_recovers() {
 #[tokio::test]
 async fn new_machine_catches_up_with_members_that_moved_after_its_assignment() {
     let mut fixture = Fixture::new(None);
+    fixture.config = fixture.config.follow_moves(true);
     let three_machines = fixture.start_three().await;
     let assigned = fixture.start_discovery("d", 6).await;
     for running in three_machines {
@@ -400,7 +402,8 @@ async fn start_with_invalid_option_or_directory_names_it_in_error() {
 
 #[tokio::test]
 async fn clone_of_running_machine_is_rejected_and_original_keeps_address() {
-    let fixture = Fixture::new(None);
+    let mut fixture = Fixture::new(None);
+    fixture.config = fixture.config.follow_moves(true);
     let [first, _second, third] = fixture.start_three().await;
     third.stop().await;
     fixture.take_image("c");
@@ -440,9 +443,8 @@ async fn clone_of_running_machine_is_rejected_and_original_keeps_address() {
 }
 
 #[tokio::test]
-async fn old_image_at_new_address_without_follow_moves_waits_for_operator() {
-    let mut fixture = Fixture::new(None);
-    fixture.config = fixture.config.follow_moves(false);
+async fn old_image_at_new_address_waits_for_operator_by_default() {
+    let fixture = Fixture::new(None);
     let [first, second, third] = fixture.start_three().await;
     third.stop().await;
     fixture.take_image("c");

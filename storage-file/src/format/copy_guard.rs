@@ -15,7 +15,7 @@ use std::io;
 use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut};
-use quorate_consensus_api::{StorageError, StoreId};
+use quorate_consensus_api::{CopyId, StorageError, StoreId};
 use quorate_mutation::mutated;
 use quorate_text::program_name;
 
@@ -45,11 +45,11 @@ struct Place {
 }
 
 /// Rejects a directory other than the directory in which the log was last written, unless
-/// `is_moved` is set.
+/// `accepts_any` is set.
 pub(crate) fn check(
     directory: &dyn Folder,
     store: StoreId,
-    is_moved: bool,
+    accepts_any: bool,
 ) -> Result<(), StorageError> {
     let path = directory.path().join(FILE);
     // A missing or damaged file is no evidence of a copy: an old version may have written the log.
@@ -72,14 +72,16 @@ pub(crate) fn check(
         return Ok(());
     }
     // A guard of another store is left over from an earlier log, and proves nothing about this log.
-    if (is_same_file && is_same_volume) || is_moved || recorded.store != store {
+    if (is_same_file && is_same_volume) || accepts_any || recorded.store != store {
         return Ok(());
     }
+    let copy = copy_id(&recorded, number, volume.number);
     let moved = |property, recorded: u128, current: u128, remedy| StorageError::Moved {
         path: directory.path().to_owned(),
         property,
         recorded: recorded.to_string(),
         current: current.to_string(),
+        copy,
         remedy,
     };
     if is_same_file {
@@ -100,11 +102,23 @@ pub(crate) fn check(
     ))
 }
 
+/// Returns the ID of a copy whose `PLACE` has the content `recorded`, and now has the file `number` on
+/// `volume`. Copies of different states differ in the content, and copies of one state in the rest.
+fn copy_id(recorded: &Place, number: Option<u128>, volume: Option<u64>) -> CopyId {
+    let mut bytes = Vec::new();
+    bytes.put_u128_le(recorded.store.0);
+    bytes.put_u128_le(recorded.number);
+    bytes.put_u128_le(number.unwrap_or_default());
+    bytes.put_u64_le(volume.unwrap_or_default());
+    CopyId(crc32c::crc32c(&bytes))
+}
+
 static COPY_REMEDY: LazyLock<String> = LazyLock::new(|| {
     format!(
         "use the original, because a log that was brought back from a copy lacks what the node has \
          promised since. If this is the newest state and the original will never be used again, \
-         run `{} log accept-moved` on it",
+         run `{} log accept-moved` on it, or give the copy ID to --accept-moved-data or to \
+         `RecoveryMode::AcceptMoved`",
         program_name()
     )
 });
@@ -112,7 +126,8 @@ static SNAPSHOT_REMEDY: LazyLock<String> = LazyLock::new(|| {
     format!(
         "use the original, because the log lacks what the node has promised since if a snapshot of \
          its file system was brought back. If this is the newest state and the original will never \
-         be used again, run `{} log accept-moved` on it",
+         be used again, run `{} log accept-moved` on it, or give the copy ID to --accept-moved-data \
+         or to `RecoveryMode::AcceptMoved`",
         program_name()
     )
 });

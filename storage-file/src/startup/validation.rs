@@ -183,7 +183,10 @@ fn recover_or_create(
         }
         create(directory, identity, false)?
     };
-    copy_guard::check(directory, store, config.accepts_copies())?;
+    match copy_guard::check(directory, store, config.files_renumbered) {
+        Err(StorageError::Moved { copy, .. }) if config.confirmed.accepts(copy) => {}
+        checked => checked?,
+    }
     // Simulation needs a deterministic I/O order.
     let threads = if config.inline {
         1

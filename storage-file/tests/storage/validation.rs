@@ -6,7 +6,7 @@ use quorate_consensus_api::{Identity, LogStorage, Recovered, StorageError, Store
 use quorate_storage_file::disk::Volume;
 use quorate_storage_file::internal::faulty::FaultPlan;
 use quorate_storage_file::internal::simulated::SimulatedDisk;
-use quorate_storage_file::{FileLog, FileLogConfig, RecoveryMode};
+use quorate_storage_file::{CopyId, FileLog, FileLogConfig, RecoveryMode};
 use quorate_test_base::files::copy_directory;
 
 use crate::harness::*;
@@ -219,6 +219,36 @@ pub(crate) fn open_and_append(path: &Path, mode: RecoveryMode) -> Result<Recover
     Ok(recovered)
 }
 
+/// Returns the mode that accepts the copy that `refused` names.
+fn accepting(refused: &StorageError) -> RecoveryMode {
+    let StorageError::Moved { copy, .. } = refused else {
+        panic!("{refused}");
+    };
+    let text = refused.to_string();
+    assert!(text.contains(&format!("copy ID {copy}")), "{text}");
+    RecoveryMode::AcceptMoved(*copy)
+}
+
+/// The confirmation stays in a unit file, and a backup is later restored to the same path.
+#[test]
+fn confirmation_admits_no_later_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let [original, moved, backup] = ["a", "b", "c"].map(|name| dir.path().join(name));
+    open_and_append(&original, RecoveryMode::Strict).unwrap();
+    copy_directory(&original, &moved);
+    let mode = accepting(&open_and_append(&moved, RecoveryMode::Strict).unwrap_err());
+    open_and_append(&moved, mode).unwrap();
+    copy_directory(&moved, &backup);
+    open_and_append(&moved, mode).unwrap();
+    for (number, outdated) in [backup, original].iter().enumerate() {
+        // The earlier files stay, so that no inode number is used again.
+        std::fs::rename(&moved, dir.path().join(number.to_string())).unwrap();
+        copy_directory(outdated, &moved);
+        let refused = open_and_append(&moved, mode).unwrap_err();
+        assert_ne!(accepting(&refused), mode);
+    }
+}
+
 #[test]
 fn copied_directory_is_rejected_unless_accepted() {
     let dir = tempfile::tempdir().unwrap();
@@ -239,7 +269,7 @@ fn copied_directory_is_rejected_unless_accepted() {
         "{refused}"
     );
     assert!(refused.to_string().contains("copied or moved"), "{refused}");
-    let moved = open_and_append(&copied, RecoveryMode::AcceptMoved).unwrap();
+    let moved = open_and_append(&copied, accepting(&refused)).unwrap();
     assert_eq!(moved.outline.last().0, 1);
     open_and_append(&copied, RecoveryMode::Strict).unwrap();
     // Renaming a directory keeps its inodes, so the log is accepted.
@@ -280,14 +310,12 @@ fn restored_backup_is_rejected_unless_accepted() {
                 }
             }
             copy_directory(&backup, &log);
-            let refused = open_and_append(&log, RecoveryMode::Strict)
-                .expect_err(&what)
-                .to_string();
+            let refused = open_and_append(&log, RecoveryMode::Strict).expect_err(&what);
             assert!(
-                refused.contains("brought back from a copy"),
+                refused.to_string().contains("brought back from a copy"),
                 "{what}: {refused}"
             );
-            open_and_append(&log, RecoveryMode::AcceptMoved).expect(&what);
+            open_and_append(&log, accepting(&refused)).expect(&what);
         }
     }
 }
@@ -351,7 +379,7 @@ fn restored_file_system_snapshot_with_new_id_is_rejected() {
             .contains("a snapshot of its file system was brought back"),
         "{refused}"
     );
-    drop(open_on(&snapshot, Some(2), RecoveryMode::AcceptMoved).unwrap());
+    drop(open_on(&snapshot, Some(2), accepting(&refused)).unwrap());
     drop(open_on(&snapshot, Some(2), RecoveryMode::Strict).unwrap());
     // A file system without such an ID rejects nothing.
     drop(open_on(&disk, None, RecoveryMode::Strict).unwrap());
@@ -420,7 +448,7 @@ fn log_of_other_node_is_rejected_in_every_recovery_mode() {
     let disk = SimulatedDisk::new(5);
     let store = open(&disk, inline_config()).unwrap().1.store;
     for mode in [
-        RecoveryMode::AcceptMoved,
+        RecoveryMode::AcceptMoved(CopyId(0)),
         RecoveryMode::Quarantine,
         RecoveryMode::UnsafeTruncate(store),
     ] {

@@ -180,11 +180,8 @@ pub(crate) async fn quarantined_node_with_database_rejoins<E: Engine>() {
 
 pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engine>() {
     let site = Site::new(&IDS);
-    let start = async |name: &str, mode| {
-        let log = FileLog::open_with_config(
-            site.setup.directory(name),
-            FileLogConfig::default().confirmed(mode),
-        );
+    let start = async |name: &str, config: FileLogConfig| {
+        let log = FileLog::open_with_config(site.setup.directory(name), config);
         site.setup
             .builder_on(3, site.state(3), log.unwrap())
             .engine::<E>()
@@ -202,7 +199,12 @@ pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engi
         &site.setup.directory(3),
         &Command::Emit(u64::MAX).into_bytes().unwrap(),
     );
-    let node = start("3", RecoveryMode::Quarantine).await.unwrap();
+    let node = start(
+        "3",
+        FileLogConfig::default().confirmed(RecoveryMode::Quarantine),
+    )
+    .await
+    .unwrap();
     eventually("node 3 votes again", async || {
         let membership = node.status().membership;
         membership.is_voter(node.id())
@@ -220,7 +222,7 @@ pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engi
     add_all(&node, 5..10).await;
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
-    let refused = start("older", RecoveryMode::AcceptMoved)
+    let refused = start("older", FileLogConfig::default().files_renumbered(true))
         .await
         .unwrap_err()
         .to_string();

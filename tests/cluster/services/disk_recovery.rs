@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate::admin::{NewCluster, UnsafeRecovery};
 use quorate::backup::restore_backup;
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskStateMachine, Export, OnDisk};
 use quorate::engine::Engine;
 use quorate::{FileLog, NodeId};
@@ -193,7 +193,7 @@ pub(crate) async fn unsafe_recovery_keeps_entries_that_only_database_has<E: Engi
     let applied = node.take_snapshot().await.unwrap();
     node.shutdown().await;
     for is_deferred in [false, true] {
-        let config = FileLogConfig::default().confirmed(RecoveryMode::AcceptMoved);
+        let config = FileLogConfig::default().files_renumbered(true);
         let log = FileLog::open_with_config(old.setup.directory("short"), config).unwrap();
         let ((site, new), survivor) = (
             new_cluster(),

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::SeqCst;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::machine::Index;
 use quorate::{FileLog, Raft, ReadLevel};
 use quorate_tests::jobs::Jobs;
@@ -32,7 +32,7 @@ fn new_site() -> Site {
     site.setup = site.setup.logs(|path| {
         let config = FileLogConfig::default()
             .segment_bytes(8 << 10)
-            .confirmed(RecoveryMode::AcceptMoved);
+            .files_renumbered(true);
         FileLog::open_with_config(path, config).unwrap()
     });
     site.setup.name = "new";

@@ -158,7 +158,7 @@ async fn cluster_without_majority_refuses_requests_until_a_node_is_trusted<E: En
 #[cfg(feature = "raft")]
 #[tokio::test]
 async fn stored_dispute_of_every_format_still_refuses_requests() {
-    use quorate::config::{FileLogConfig, RecoveryMode};
+    use quorate::config::FileLogConfig;
     use quorate_tests::copy_directory;
 
     let small = |interval| {
@@ -168,7 +168,7 @@ async fn stored_dispute_of_every_format_still_refuses_requests() {
         let setup = ClusterSetup::<quorate::Raft>::new("diverged", 1..=3).config(config);
         setup.logs(|path| {
             let config = FileLogConfig::default().segment_bytes(8 << 10);
-            FileLog::open_with_config(path, config.confirmed(RecoveryMode::AcceptMoved)).unwrap()
+            FileLog::open_with_config(path, config.files_renumbered(true)).unwrap()
         })
     };
     let written = small(SOON);

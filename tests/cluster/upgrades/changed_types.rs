@@ -483,13 +483,13 @@ async fn client_may_differ_only_by_additions<E: Engine>() {
 #[tokio::test]
 async fn stored_schemas_of_every_format_are_checked() {
     use quorate::Raft;
-    use quorate::config::{FileLogConfig, RecoveryMode};
+    use quorate::config::FileLogConfig;
     use quorate_tests::copy_directory;
 
     let small = || {
         alone::<Raft>().logs(|path| {
             let config = FileLogConfig::default().segment_bytes(8 << 10);
-            FileLog::open_with_config(path, config.confirmed(RecoveryMode::AcceptMoved)).unwrap()
+            FileLog::open_with_config(path, config.files_renumbered(true)).unwrap()
         })
     };
     let written = small();

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
 };
@@ -168,7 +168,7 @@ impl DiskPartition for Stock {
 fn start(directory: &Path) -> Fallible<Vec<Running>> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let (network, mut all) = (LocalNetwork::new(), Vec::new());
     for id in 1..=3 {
         let data = directory.join(id.to_string());

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::local::LocalNetwork;
 use quorate::{FileLog, Node, Raft};
 use quorate_coordination::{
@@ -20,7 +20,7 @@ const DAY_SECONDS: u64 = 86_400;
 fn start(directory: &Path) -> Fallible<Vec<Coordination>> {
     let config = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let (network, mut all) = (LocalNetwork::new(), Vec::new());
     for id in 1..=3_u64 {
         let node = Node::builder("coordination", id, [1, 2, 3], Store::default())

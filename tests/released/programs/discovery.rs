@@ -6,7 +6,7 @@ use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::{ApplyContext, FileLog, Node, NodeId, Raft, StateMachine, Tcp, snapshot_with_serde};
 use quorate_discovery::{Assignment, Discovery, DiscoveryConfig, DiscoveryError, Machine, Secret};
 use serde::{Deserialize, Serialize};
@@ -59,7 +59,7 @@ impl Member {
         } = assignment.clone();
         let log = FileLogConfig::default()
             .segment_bytes(64 << 10)
-            .confirmed(RecoveryMode::AcceptMoved);
+            .files_renumbered(true);
         let builder = Node::builder("orders", node, members, Counter::default())
             .engine::<Raft>()
             .storage(FileLog::open_with_config(&directory, log)?)

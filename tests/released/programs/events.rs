@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use quorate::changes::ChangePosition;
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::disk::DiskError;
 use quorate::internal::NodeInternals;
 use quorate::local::LocalNetwork;
@@ -134,7 +134,7 @@ fn remind(after_ms: u64, text: &str) -> Json<Command> {
 async fn start(directory: &Path, rack: &'static str) -> Fallible<Vec<Node<Reminders>>> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let network = LocalNetwork::new();
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {

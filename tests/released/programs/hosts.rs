@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate::admin::AdminClient;
 use quorate::client::{ClientAccess, InProcess};
-use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig, RecoveryMode};
+use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
 use quorate::host::{GroupId, SharedFileLog};
 use quorate::local::LocalNetwork;
 use quorate::{
@@ -51,7 +51,7 @@ fn start(folder: &Path, ids: RangeInclusive<u64>) -> Fallible<Vec<Host<Raft>>> {
     for id in ids {
         let logs = SharedFileLog::open_with_config(
             folder.join(id.to_string()),
-            config.confirmed(RecoveryMode::AcceptMoved),
+            config.files_renumbered(true),
         )?;
         hosts.push(
             Host::builder("hosts", id)

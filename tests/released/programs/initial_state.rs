@@ -12,7 +12,7 @@ use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::local::LocalNetwork;
 use quorate::{
     ApplyContext, FileLog, MultiPaxos, Node, NodeConfig, Raft, StateMachine, snapshot_with_serde,
@@ -72,7 +72,7 @@ impl<'a> Cluster<'a> {
     fn start(&self, id: u64, state: Accounts) -> Fallible<Node<Accounts>> {
         let log = FileLogConfig::default()
             .segment_bytes(64 << 10)
-            .confirmed(RecoveryMode::AcceptMoved);
+            .files_renumbered(true);
         let config = NodeConfig::default();
         let builder = Node::builder("accounts", id, [1, 2, 3], state)
             .config(if self.case == "manual" {

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use quorate::admin::EngineKind;
 use quorate::backup::OpenBackup;
 use quorate::changes::{ChangeError, ChangePosition};
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
 };
@@ -219,7 +219,7 @@ fn add(amount: u64) -> Command {
 fn log(data: &Path) -> Fallible<FileLog> {
     let config = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     Ok(FileLog::open_with_config(data.join("log"), config)?)
 }
 

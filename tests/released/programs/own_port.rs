@@ -15,7 +15,7 @@ use quorate::client::{
     ClientAccess, ClientCredentials, Extension, ExtensionClient, ExtensionRequest, Permission,
     Remote, WaitingListener,
 };
-use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig, RecoveryMode};
+use quorate::config::{ClientConfig, ClientListenerConfig, FileLogConfig};
 use quorate::health::{Condition, Contact, ProblemKind, Severity};
 use quorate::machine::Protobuf;
 use quorate::runtime::PlacementReason;
@@ -179,7 +179,7 @@ fn start(
 ) -> Fallible<Vec<(Node<Orders>, ClientListener)>> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let access = ClientAccess::default()
         .secret(Permission::Write, writers.clone())
         .secret(Permission::Administer, Secret::new(OPERATOR)?);

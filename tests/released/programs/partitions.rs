@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::host::{GroupId, SharedFileLog};
 use quorate::local::{LocalNetwork, SharedMemoryLog};
 use quorate::{
@@ -94,7 +94,7 @@ fn config() -> PartitionsConfig {
 fn start(directory: &Path) -> Fallible<Vec<(Host<Raft>, Partitions<Stock>)>> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let (network, mut all) = (LocalNetwork::new(), Vec::new());
     for id in 1..=4_u64 {
         let host = Host::builder("shop", id)

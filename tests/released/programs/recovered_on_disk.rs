@@ -4,7 +4,7 @@
 use std::io::Cursor;
 use std::path::Path;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::disk::{
     ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
 };
@@ -164,7 +164,7 @@ impl DiskPartition for Stock {
 fn start(directory: &Path, ids: &[u64]) -> Fallible<Vec<Running>> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let (network, mut all) = (LocalNetwork::new(), Vec::new());
     for &id in ids {
         let data = directory.join(id.to_string());

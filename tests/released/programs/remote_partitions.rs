@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Secret};
-use quorate::config::{ClientListenerConfig, FileLogConfig, RecoveryMode};
+use quorate::config::{ClientListenerConfig, FileLogConfig};
 use quorate::host::SharedFileLog;
 use quorate::local::LocalNetwork;
 use quorate::{
@@ -114,7 +114,7 @@ struct Running {
 async fn start(directory: &Path) -> Fallible<Vec<Running>> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let planner = PlannerConfig::default()
         .balance_leaders(false)
         .split_ranges(true)

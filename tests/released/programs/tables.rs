@@ -6,7 +6,7 @@ use std::io::Cursor;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::host::SharedFileLog;
 use quorate::local::LocalNetwork;
 use quorate::{Host, NodeConfig, Raft};
@@ -32,7 +32,7 @@ async fn start(
 ) -> Fallible<Cluster> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let config = TableConfig::default()
         .request_deadline(HOUR)
         .lock_timeout(lock_timeout)

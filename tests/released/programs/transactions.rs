@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::config::{FileLogConfig, RecoveryMode};
+use quorate::config::FileLogConfig;
 use quorate::host::SharedFileLog;
 use quorate::local::LocalNetwork;
 use quorate::machine::LogTime;
@@ -40,7 +40,7 @@ struct Saved {
 fn start(directory: &Path) -> Fallible<(Vec<Host<Raft>>, Vec<Table>)> {
     let log = FileLogConfig::default()
         .segment_bytes(64 << 10)
-        .confirmed(RecoveryMode::AcceptMoved);
+        .files_renumbered(true);
     let config = TableConfig::default()
         .request_deadline(Duration::from_secs(60))
         .lock_timeout(Duration::from_secs(2))

@@ -288,7 +288,7 @@ impl Autopilot {
             );
             let remedy = format!(
                 "if that machine has the newest disk of node {node}, run `{} address {node} {address}`, or without a leader restart \
-                 this node once with moves followed; if it runs on an older image, stop it and delete its data",
+                 this node once with --follow-moves; if it runs on an older image, stop it and delete its data",
                 program_name()
             );
             Condition::warning(ProblemKind::Discovery, cause, remedy).subject(format!("move of node {node} to {address}"))

@@ -1,6 +1,7 @@
 //! The flags of recovery: [`RecoveryFlags`] for a start, and [`RestoreFlags`] for the command
 //! `restore`.
 
+use quorate::config::CopyId;
 use quorate::offline::Until;
 use quorate_program::Explanation;
 
@@ -24,19 +25,23 @@ const IGNORED_BY_RESTORE: &[&str] = &[
 pub struct RecoveryFlags {
     /// `--force-new-cluster`: continue as the only member, after the majority is lost.
     pub forces_new_cluster: bool,
-    /// `--accept-moved-data`: a copied data directory replaces the original.
-    pub accepts_moved_data: bool,
+    /// `--accept-moved-data`: the copy of the data directory that replaces the original.
+    pub accepted_copy: Option<CopyId>,
     /// `--rejoin-if-damaged`: replace a damaged log with the data of the other members.
     pub rejoins_if_damaged: bool,
 }
 
 impl RecoveryFlags {
-    pub(super) fn from_flags(flags: &Flags) -> Self {
-        Self {
+    pub(super) fn from_flags(flags: &Flags) -> Result<Self, String> {
+        let parse = |text: &str| {
+            text.parse()
+                .map_err(|remedy| format!("--accept-moved-data is {text:?}: {remedy}"))
+        };
+        Ok(Self {
             forces_new_cluster: flags.is_on("force-new-cluster"),
-            accepts_moved_data: flags.is_on("accept-moved-data"),
+            accepted_copy: flags.given("accept-moved-data").map(parse).transpose()?,
             rejoins_if_damaged: flags.is_on("rejoin-if-damaged"),
-        }
+        })
     }
 }
 

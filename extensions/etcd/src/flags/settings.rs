@@ -142,7 +142,7 @@ impl Settings {
             peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
             initial: initial_cluster(flags, &name, &peer_urls),
             server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?,
-            recovery: RecoveryFlags::from_flags(flags),
+            recovery: RecoveryFlags::from_flags(flags)?,
             node_config,
             retention: retention(flags, &mut warnings)?,
             announcement: Announcement {

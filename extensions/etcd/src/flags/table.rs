@@ -202,10 +202,10 @@ pub(super) const TABLE: &[Entry] = &[
         "false",
         "after a lost majority, continue as the only member; may lose writes",
     ),
-    supported_switch(
+    supported(
         "accept-moved-data",
-        "false",
-        "confirms that a copied data directory replaces the original",
+        "",
+        "the ID of a copied data directory that replaces the original",
     ),
     supported_switch(
         "rejoin-if-damaged",

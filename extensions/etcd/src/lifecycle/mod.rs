@@ -165,24 +165,19 @@ impl Lifecycle {
     pub fn start_node(&self, state: State, transport: Tcp) -> Result<Node<State>, Explanation> {
         let recovery = self.settings.recovery;
         let is_copy = self.directory.is_copy();
-        if recovery.accepts_moved_data && !is_copy {
-            tracing::warn!(
-                "the data directory was not moved: remove --accept-moved-data, or a later start accepts an outdated copy"
-            );
-        }
-        let mode = if recovery.accepts_moved_data && is_copy {
-            RecoveryMode::AcceptMoved
+        let mode = if let Some(copy) = recovery.accepted_copy.filter(|_| is_copy) {
+            RecoveryMode::AcceptMoved(copy)
         } else if recovery.rejoins_if_damaged {
             RecoveryMode::Quarantine
         } else {
             RecoveryMode::Strict
         };
         self.start_engine(mode, state, transport).map_err(|error| match &error {
-            StartError::Storage(StorageError::Moved { .. }) if is_copy && mode != RecoveryMode::AcceptMoved => {
-                error.explain().with_further_remedy(
-                    "--accept-moved-data does the same for one start. To bootstrap a new cluster from an older \
-                     copy, give --force-new-cluster",
-                )
+            StartError::Storage(StorageError::Moved { copy, .. }) if is_copy => {
+                error.explain().with_further_remedy(format!(
+                    "For this copy, that is --accept-moved-data={copy}. To bootstrap a new cluster from an older \
+                     copy, give --force-new-cluster"
+                ))
             }
             StartError::Storage(StorageError::Corrupt { .. }) if mode != RecoveryMode::Quarantine => {
                 error.explain().with_further_remedy(

@@ -101,11 +101,11 @@ impl EtcdCluster {
     }
 
     /// Starts a member, and waits until it has logged `text`.
-    pub(crate) fn spawn_until_logged(&mut self, id: u64, state: &str, text: &str) {
+    pub(crate) fn spawn_until_logged(&mut self, id: u64, state: &str, text: &str) -> String {
         let mut command = Command::new(PROGRAM);
         self.add_flags(&mut command, id, state)
             .env_remove("RUST_LOG");
-        self.launch(id, &mut command).wait_for_log(text);
+        self.launch(id, &mut command).wait_for_log(text)
     }
 
     /// Waits until a member exits, and returns its exit code. Meanwhile the runtime closes

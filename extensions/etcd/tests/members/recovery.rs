@@ -83,14 +83,25 @@ async fn copied_directory_starts_only_with_flag() {
     cluster.put(1, "key".to_owned()).await;
     cluster.kill(3);
     replace_by_copy(&cluster, 3);
-    cluster.spawn_until_logged(3, "new", "--accept-moved-data");
-    assert_eq!(cluster.exit_code(3).await, Some(1));
-    for flags in [vec!["--accept-moved-data", "--rejoin-if-damaged"], vec![]] {
+    let flag = flag_of_refusal(&mut cluster).await;
+    for flags in [vec![flag, "--rejoin-if-damaged"], vec![flag], vec![]] {
         cluster.flags = flags;
         cluster.start_member(3, "new").await;
         assert!(cluster.value(3, "key".to_owned()).await.is_some());
         cluster.kill(3);
     }
+    replace_by_copy(&cluster, 3);
+    cluster.flags = vec![flag];
+    assert_ne!(flag_of_refusal(&mut cluster).await, flag);
+}
+
+/// Starts member 3, which must refuse its directory. Returns the flag that the refusal names.
+async fn flag_of_refusal(cluster: &mut EtcdCluster) -> &'static str {
+    const FLAG: &str = "--accept-moved-data=";
+    let line = cluster.spawn_until_logged(3, "new", FLAG);
+    assert_eq!(cluster.exit_code(3).await, Some(1));
+    let (_, copy) = line.split_once(FLAG).unwrap();
+    format!("{FLAG}{}", &copy[..8]).leak()
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use machines::Machines;
 #[test]
 fn discovery_bootstraps_follows_move_and_replaces_dead_member() {
     let mut machines = Machines::new();
-    let options = &["--replace-after", "10"];
+    let options = &["--replace-after", "10", "--follow-moves"];
     machines.start_three(options);
     machines.start(3, options);
     machines.wait_for_members(1, 3, 1);

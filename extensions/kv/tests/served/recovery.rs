@@ -182,10 +182,13 @@ fn deferred_replay_of_8f89056_applies_snapshot_and_entries() {
             .current_dir(cluster.directory()),
     )
     .unwrap();
-    let arguments = "node --engine raft --cluster kv-2 --id 1 --data recovered --accept-moved-data \
+    let arguments = "node --engine raft --cluster kv-2 --id 1 --data recovered \
                      --listen {host}:{redis} --peer-listen {host}:{peer} --peer 1={host}:{peer}";
     let mut command = cluster.command_for(1, crate::processes::KV, arguments);
-    cluster.launch(1, &mut command);
+    let refused = output_of(&mut command).expect_err("the unpacked directory is a copy");
+    let (_, copy) = refused.split_once("copy ID ").expect(&refused);
+    let mut command = cluster.command_for(1, crate::processes::KV, arguments);
+    cluster.launch(1, command.args(["--accept-moved-data", &copy[..8]]));
     let values: Vec<String> = eventually_blocking("the recovered keys", || {
         cluster.query(1, &["MGET", "in-snapshot", "in-log"])
     });

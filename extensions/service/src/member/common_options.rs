@@ -1,7 +1,7 @@
 //! [`CommonOptions`]: the flags of a member that do not depend on its ID and its addresses.
 
 use clap::Args;
-use quorate::config::RecoveryMode;
+use quorate::config::{CopyId, RecoveryMode};
 
 use crate::configs::Configs;
 use crate::credentials::ClientSecretOptions;
@@ -32,9 +32,15 @@ pub struct CommonOptions {
     pub rejoin_if_damaged: bool,
     /// Confirms that the data directory was copied or moved here, that it has the node's newest
     /// state, and that the original will never be used again. Not for a backup if the node has run
-    /// since: the backup lacks its later votes and acknowledgements.
-    #[arg(long, conflicts_with = "rejoin_if_damaged", help_heading = "Recovery")]
-    pub accept_moved_data: bool,
+    /// since: the backup lacks its later votes and acknowledgements. The refusal prints the copy ID,
+    /// which admits no later copy.
+    #[arg(
+        long,
+        value_name = "COPY-ID",
+        conflicts_with = "rejoin_if_damaged",
+        help_heading = "Recovery"
+    )]
+    pub accept_moved_data: Option<CopyId>,
     /// The secrets of the client port.
     #[command(flatten)]
     pub client_secrets: ClientSecretOptions,
@@ -49,8 +55,8 @@ impl CommonOptions {
         }
         if self.rejoin_if_damaged {
             configs.log.confirmed = RecoveryMode::Quarantine;
-        } else if self.accept_moved_data {
-            configs.log.confirmed = RecoveryMode::AcceptMoved;
+        } else if let Some(copy) = self.accept_moved_data {
+            configs.log.confirmed = RecoveryMode::AcceptMoved(copy);
         }
     }
 }

@@ -40,10 +40,10 @@ pub struct DiscoveryOptions {
     /// The time for which a node must be dead before a standby machine replaces it.
     #[arg(long, value_name = "SECONDS", requires = "seeds", value_parser = replace_after)]
     pub replace_after: Option<Duration>,
-    /// Waits for the command `address` instead of following a node to a new address, where the
-    /// machine may run on an older disk image. The same on every machine.
+    /// Follows a node to a new address, instead of waiting for the command `address`. A machine that
+    /// runs on an older disk image can then lose acknowledged writes. The same on every machine.
     #[arg(long, requires = "seeds")]
-    pub no_follow_moves: bool,
+    pub follow_moves: bool,
     /// The address at which the other machines reach this machine, if it differs from
     /// --peer-listen, such as behind a port mapping.
     #[arg(long, value_name = "ADDR", value_parser = address::advertised, requires = "seeds")]
@@ -72,7 +72,7 @@ impl DiscoveryOptions {
             .replace_after(self.replace_after)
             .expected(self.expect.unwrap_or_default())
             .advertised(self.peer_advertise.clone())
-            .follow_moves(!self.no_follow_moves)
+            .follow_moves(self.follow_moves)
             .voters(self.voters)
             .zone(common.zone.clone())
             .bootstrap(!self.no_bootstrap)

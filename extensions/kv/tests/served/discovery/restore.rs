@@ -66,12 +66,12 @@ fn restored_initial_members_find_each_other() {
     let mut machines = machines_with_backup();
     for (at, id) in [(0, "3"), (1, "1"), (2, "2")] {
         restore(&machines, at, &["--initial-members", "1,2,3", "--id", id]);
-        machines.start(at, &[RESTORED, &["--no-follow-moves"]].concat());
+        machines.start(at, RESTORED);
         machines.wait_for_page(at, "/status.json", &format!("\"node\":\"{id}\",\"engine\""));
     }
     machines.write(0);
     machines.terminate(1);
-    machines.start(1, RESTORED);
+    machines.start(1, &[RESTORED, &["--follow-moves"]].concat());
     machines.assert_has_all_keys(1);
     machines.start(3, RESTORED);
     machines.assert_has_all_keys(3);
