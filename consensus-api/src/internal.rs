@@ -19,3 +19,11 @@ pub use crate::state_machine::queryable::{QueriesOf, QuerySchemas, WithoutQuerie
 /// The beginning of the hard state of a disk that was rolled back. The node writes it, and the tools
 /// that examine a log report it.
 pub const ROLLBACK_PREFIX: &[u8; 8] = b"\xffrolled\x01";
+/// The end of the hard state of a log whose committed entries conflict with those of its cluster.
+/// That hard state also begins with [`ROLLBACK_PREFIX`].
+pub const CONFLICT_SUFFIX: &[u8; 8] = b"\xffforked\x01";
+
+/// Returns whether the hard state `state` records a conflict of committed entries.
+pub fn has_conflict(state: &[u8]) -> bool {
+    state.starts_with(ROLLBACK_PREFIX) && state.ends_with(CONFLICT_SUFFIX)
+}

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_consensus_api::internal::ROLLBACK_PREFIX;
+use quorate_consensus_api::internal::{ROLLBACK_PREFIX, has_conflict};
 use quorate_consensus_api::{
     Entry, GroupId, LogSummary, NodeId, Op, StartError, StopRecord, StorageError, StoreId,
 };
@@ -85,9 +85,9 @@ pub struct Verdict {
     /// The error that a node would report if the directory was copied or moved. The content is
     /// intact regardless.
     pub copied: Option<StorageError>,
-    /// The error that a node would report if a log records that its disk was rolled back. The
-    /// content is intact regardless.
-    pub rolled_back: Option<StartError>,
+    /// The error that a node would report if a log records a rollback of its disk or a conflict of
+    /// committed entries. The content is intact regardless.
+    pub marked: Option<StartError>,
     /// Log summary. In the directory of a host, the summary of group 0.
     pub outline: LogSummary,
     /// Warnings that the next start will report.
@@ -125,19 +125,26 @@ impl Verdict {
     }
 }
 
-/// Returns the error for the first of `logs` that has a rollback mark, if any.
-fn rollback_error(logs: &Logs, node: NodeId) -> Option<StartError> {
+/// Returns the error for the first of `logs` that has a rollback or conflict mark, if any.
+fn mark_error(logs: &Logs, node: NodeId) -> Option<StartError> {
     if mutated("file/rollback-mark-unreported") {
         return None;
     }
-    let (id, _) = logs.iter().find(|(_, log)| {
-        let state = log.summary.hard_state.as_ref();
-        state.is_some_and(|state| state.starts_with(ROLLBACK_PREFIX))
+    let (id, state) = logs.iter().find_map(|(id, log)| {
+        let state = log.summary.hard_state.as_ref()?;
+        state.starts_with(ROLLBACK_PREFIX).then_some((id, state))
     })?;
-    let problem = format!(
-        "it has a rollback mark: the disk of node {node} was rolled back, or is an outdated copy, so the node does not start on it; \
-         put back the disk with the newest state, or treat the disk as lost"
-    );
+    let problem = if has_conflict(state) {
+        format!(
+            "it has a conflict mark: a peer has committed other entries than node {node}, so the node does not start on it; \
+             keep a copy of the directory, which may hold the only copy of acknowledged writes"
+        )
+    } else {
+        format!(
+            "it has a rollback mark: the disk of node {node} was rolled back, or is an outdated copy, so the node does not start on it; \
+             put back the disk with the newest state, or treat the disk as lost"
+        )
+    };
     Some(StartError::Log { node, problem }.in_group(id.group))
 }
 
@@ -295,13 +302,13 @@ impl Inspection {
             .iter()
             .map(|(_, log)| entries_in(&log.summary))
             .sum();
-        let rolled_back = rollback_error(&recovery.logs, NodeId(owner.node));
+        let marked = mark_error(&recovery.logs, NodeId(owner.node));
         let mut warnings = recovery.warnings;
-        warnings.extend(rolled_back.as_ref().map(ToString::to_string));
+        warnings.extend(marked.as_ref().map(ToString::to_string));
         Ok(Verdict {
             store: owner.store,
             copied,
-            rolled_back,
+            marked,
             outline: recovery.logs.first.summary.clone(),
             warnings,
             is_torn: recovery.last.is_torn,

@@ -32,7 +32,9 @@ mod status;
 mod tls_move;
 mod upgrades;
 
-use failures::{conflicts, failover, faults, full_disk, last_write, restarts, rollbacks, termination};
+use failures::{
+    conflicts, failover, faults, full_disk, last_write, restarts, rollbacks, termination,
+};
 use members::{addresses, joining, leadership, membership};
 use recovery::{backups, identity, initial_states, scrub, snapshot_transfer, unsafe_recovery};
 use requests::{batching, distance, encodings, reads, sessions, writes};

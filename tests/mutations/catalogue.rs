@@ -41,7 +41,9 @@ pub(crate) const OF_SERVICES: [&str; 5] = [
 ];
 
 /// The bugs that need threads, sockets or a real file system, with their parts.
-const BEYOND_SIMULATORS: [(&str, &str); 5] = [
+const BEYOND_SIMULATORS: [(&str, &str); 7] = [
+    ("discovery/moves-always-followed", "discovery"),
+    ("file/rollback-mark-unreported", "rollback marks"),
     ("node/abandoned-read-runs", "abandoned reads"),
     ("node/copy-ignores-reserve", "disk reserve"),
     ("node/peer-states-forgotten", "rollbacks"),
@@ -101,8 +103,10 @@ const fn mutation(name: &'static str, what: &'static str) -> Mutation {
 
 #[rustfmt::skip] // a table
 pub(crate) const ALL: &[Mutation] = &[
+    mutation("discovery/moves-always-followed", "discovery follows any disk image to a new address"),
     mutation("file/ack-before-sync", "a write is reported durable without a sync"),
     mutation("file/all-groups-told-durable", "the batches of all groups are reported durable, even batches that wait for a later sync"),
+    mutation("file/confirmation-admits-any-copy", "the confirmation of one copy admits every later copy"),
     mutation("file/copied-to-group-0", "entries that are copied forward lose their group"),
     mutation("file/copy-waits-for-space", "a copy on a full disk blocks the compactions that would free space"),
     mutation("file/corrupt-middle-truncated", "damage to acknowledged batches is treated as a torn tail and cut off"),
@@ -112,6 +116,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("file/older-copy-believed", "an older copy of the files is accepted as the original"),
     mutation("file/removals-forgotten", "a new segment does not repeat how many logs were removed, so a new log may get an old id"),
     mutation("file/removed-group-comes-back", "recovery ignores the removal of a log"),
+    mutation("file/rollback-mark-unreported", "the log tool does not report a rollback mark"),
     mutation("file/segment-name-not-synced", "the directory is not synced after a new segment is renamed"),
     mutation("file/segment-without-its-head", "a start continues after a segment whose head was torn off, without repeating the votes"),
     mutation("file/snapshot-name-not-synced", "the directory is not synced after a snapshot is renamed"),
@@ -139,7 +144,11 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/bootstrap-without-all-members", "a disk votes before every initial member has connected"),
     mutation("node/cache-never-shrinks", "entries never leave memory"),
     mutation("node/checkpoint-without-flush", "the log is compacted although the database is not flushed"),
+    mutation("node/checksums-sent-only-once", "a peer that had committed less does not send its checksums again"),
     mutation("node/clients-go-first", "internal proposals wait until no command of a client is queued"),
+    mutation("node/committed-entries-not-compared", "a node takes entries from a peer that has committed other entries"),
+    mutation("node/conflict-not-recorded", "a node whose committed entries conflict starts again"),
+    mutation("node/conflict-stops-the-majority", "a node stops at a conflict although a quorum confirms its entries"),
     mutation("node/copy-ignores-reserve", "an export keeps its disk space although less than the reserve is free"),
     mutation("node/copy-retried-without-backoff", "a snapshot that could not be read or exported is tried again at once"),
     mutation("node/cursor-of-any-cluster", "a change stream continues at the cursor of an earlier incarnation"),
@@ -151,11 +160,14 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/hands-over-to-equal", "an impaired leader hands over although no voter is less impaired"),
     mutation("node/held-message-sent-though-overwritten", "a message that waited for its write is sent though the write was replaced"),
     mutation("node/hint-overtakes-writes", "a hint handed to the log counts the writes before it as durable"),
+    mutation("node/idle-watermark-not-written", "an idle node does not record its commit index"),
     mutation("node/impaired-leader-stays", "a leader with a stuck state machine or a full disk does not hand over"),
     mutation("node/large-frame-ahead-of-heartbeats", "a large frame takes the connection of the heartbeats"),
     mutation("node/last-in-first-out", "the newest queued command is proposed first"),
     mutation("node/leader-without-snapshot-stays", "a leader that cannot send the snapshot that a member needs does not hand over"),
     mutation("node/leaves-without-handing-over", "a leader that is shut down leaves the others to elect another"),
+    mutation("node/log-retained-on-low-disk", "log is retained although the disk is low on space"),
+    mutation("node/log-retained-without-progress", "log is retained for a member that makes no progress"),
     mutation("node/log-time-not-restored", "a snapshot does not bring back the log's time"),
     mutation("node/nothing-is-held-back", "a message that depends on a write is sent before the write is durable"),
     mutation("node/own-clock-believed", "a member uses its own wall clock alone, not those of a majority"),
@@ -177,6 +189,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("node/sessions-not-journaled", "a state on disk does not commit the changes of the sessions with its commands"),
     mutation("node/settled-too-early", "a request goes again though its entry is committed and not yet applied"),
     mutation("node/shutdown-cancels-nothing", "a shutdown waits for the state machine's backlog and for long work"),
+    mutation("node/snapshot-before-commit-record", "a snapshot is stored before the commit index that it covers"),
     mutation("node/snapshot-of-the-wrong-index", "a snapshot's mark is one short of what it holds"),
     mutation("node/snapshot-without-sessions", "a snapshot does not bring back the sessions"),
     mutation("node/stale-block-shipped", "entries that were encoded before they were replaced go out"),
@@ -261,6 +274,7 @@ pub(crate) const ALL: &[Mutation] = &[
     mutation("raft/lease-from-the-answer", "a lease counts from when the answers come, and not from when they were asked for"),
     mutation("raft/old-append-truncates", "a late message removes what newer ones brought"),
     mutation("raft/own-disk-taken-for-granted", "a leader counts its own entries before they are durable"),
+    mutation("raft/own-snapshot-drops-log", "a start after a crash drops the log behind the node's own snapshot"),
     mutation("raft/peer-outlives-its-disk", "a leader keeps the progress of a member whose disk was replaced"),
     mutation("raft/read-before-an-own-entry", "a new leader answers reads before it knows what is committed"),
     mutation("raft/read-without-a-quorum", "a leader answers reads without asking whether it still leads"),

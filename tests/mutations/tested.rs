@@ -83,6 +83,17 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
         ],
     );
     const PORT: (&str, &[&str]) = ("unit tests", &["-p", "quorate-net", ON, "--lib"]);
+    const DISCOVERY: (&str, &[&str]) = (
+        "discovery tests",
+        &[
+            "-p",
+            "quorate-discovery",
+            ON,
+            "--test",
+            "machines",
+            "old_image",
+        ],
+    );
     macro_rules! cluster {
         ($filter:literal) => {
             &[(
@@ -98,6 +109,8 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
         "disk reserve" => cluster!("export_is_abandoned_once_only_reserve_is_left"),
         "shutdown" => cluster!("shutdown_during_command_fails_requests_and_skips_backlog"),
         "rollbacks" => cluster!("restarted_witness_still_finds_the_rollback"),
+        "rollback marks" => cluster!("node_on_an_older_image"),
+        "discovery" => &[DISCOVERY],
         "port" => &[PORT],
         "host" => &[HOST],
         "files of groups" => &[FILES_OF_GROUPS],

@@ -211,6 +211,9 @@ fn verify(directory: &Path, is_copy: bool, json: bool) -> Result<(), StartError>
         |_| Ok(()),
     )?;
     let printed = print(&report::verdict(&verdict, json));
+    if let Some(error) = verdict.marked {
+        return Err(error);
+    }
     match verdict.copied {
         Some(error) if !is_copy => Err(error.into()),
         _ => Ok(printed?),

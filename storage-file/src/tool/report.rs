@@ -37,7 +37,9 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
     }
     let mut text = format!(
         "{}clean: store {store}, {} segments, {} entries up to {}, compacted up to {}",
-        if found.copied.is_some() {
+        if found.marked.is_some() {
+            "a log from which no node would start; its content is "
+        } else if found.copied.is_some() {
             "a copy, from which no node would start; its content is "
         } else {
             ""

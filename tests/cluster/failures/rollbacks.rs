@@ -122,7 +122,7 @@ pub(crate) async fn restarted_witness_still_finds_the_rollback<E: Engine>() {
 /// Checks the reports that `log verify` and `recover` print for `directory`.
 async fn assert_tools_name_rollback_mark(directory: &Path) {
     let verdict = Inspection::open(directory).unwrap().verify(|_| ()).unwrap();
-    let error = verdict.rolled_back.unwrap().to_string();
+    let error = verdict.marked.unwrap().to_string();
     assert!(error.contains("has a rollback mark"), "{error}");
     assert!(verdict.warnings.contains(&error));
     let report = Survivor::open(directory).await.unwrap().to_string();

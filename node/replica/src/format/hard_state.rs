@@ -36,7 +36,7 @@
 //! While any of these logs is being written, its hard state is the 8 bytes ff "create" 01.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::{Encoding, Optional, ROLLBACK_PREFIX, Rest};
+use quorate_consensus_api::internal::{CONFLICT_SUFFIX, Encoding, Optional, ROLLBACK_PREFIX, Rest};
 use quorate_consensus_api::{MessageError, Wire};
 
 use crate::origin::Origin;
@@ -45,8 +45,6 @@ use crate::origin::restoration::Restoration;
 
 /// Marks a hard state with an origin. No engine's hard state begins with these bytes.
 const ORIGIN_PREFIX: &[u8; 8] = b"\xfforigin\x01";
-/// Ends the hard state of a log whose committed entries conflict with those of its cluster.
-const CONFLICT_SUFFIX: &[u8; 8] = b"\xffforked\x01";
 /// Marks the hard state of a log that a change of engine has created.
 const CONTINUATION_PREFIX: &[u8; 8] = b"\xffengine\x01";
 /// Marks the hard state of a log that a restore or a recovery has created.
@@ -148,11 +146,6 @@ pub(crate) fn with_conflict(origin: Option<&Origin>) -> Bytes {
     [&rolled_back(origin)[..], CONFLICT_SUFFIX].concat().into()
 }
 
-/// Returns whether `state` records a conflict of committed entries.
-pub(crate) fn has_conflict(state: &[u8]) -> bool {
-    is_rolled_back(state) && state.ends_with(CONFLICT_SUFFIX)
-}
-
 /// Returns whether `state` is as an engine wrote it, without any part of the node.
 pub(crate) fn is_from_engine(state: &[u8]) -> bool {
     !state.starts_with(ORIGIN_PREFIX)
@@ -162,6 +155,7 @@ pub(crate) fn is_from_engine(state: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus_api::internal::has_conflict;
     use quorate_consensus_api::{ChangePosition, ClusterId, Index, LogTime};
 
     use super::*;

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use quorate_consensus_api::internal::Lineage;
+use quorate_consensus_api::internal::has_conflict;
 use quorate_consensus_api::{
     Effects, Engine, Event, Failure, Generation, Identity, Index, LogSummary, Membership, NodeId,
     Op, Recovered, Setup, SnapshotMark, StartError, StateMachine, Time,
@@ -18,7 +19,6 @@ use crate::config::NodeConfig;
 use crate::context::Context;
 use crate::context::outputs::Outputs;
 use crate::context::stored_origin::{StoredOrigin, is_rolled_back};
-use crate::format::hard_state::has_conflict;
 use crate::frame_limit::FrameLimit;
 use crate::health_checks::HealthChecks;
 use crate::health_checks::commit_watch::CommitWatch;

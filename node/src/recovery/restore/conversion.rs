@@ -175,7 +175,9 @@ fn check_log<L: LogStorage>(
     let member = log.member_log();
     let node = member.node;
     if is_rolled_back(&member.summary) {
-        let cause = format!("the disk of node {node} was rolled back");
+        let cause = format!(
+            "the disk of node {node} was rolled back, or its entries conflict with those of a peer"
+        );
         return Err(refusal(cause, format!("{START_OLD}, and remove that node")));
     }
     if let Some(stop) = log.stop_record() {

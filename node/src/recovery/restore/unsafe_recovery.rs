@@ -16,7 +16,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use quorate_consensus_api::internal::ROLLBACK_PREFIX;
+use quorate_consensus_api::internal::{ROLLBACK_PREFIX, has_conflict};
 use quorate_consensus_api::{
     ClusterName, Engine, Generation, Index, LogStorage, LogSummary, Membership, NodeId,
     SnapshotMark, SnapshotReader, StartError, StateMachine, StopRecord, StoreId,
@@ -459,7 +459,12 @@ impl<E, L> UnsafeRecovery<E, L> {
             f,
             "knows to be committed: every entry up to {committed}; voters: {voters}"
         )?;
-        if self.hard_state.starts_with(ROLLBACK_PREFIX) {
+        if has_conflict(&self.hard_state) {
+            writeln!(
+                f,
+                "has a conflict mark: another member has committed other entries, which a recovery from this one drops"
+            )?;
+        } else if self.hard_state.starts_with(ROLLBACK_PREFIX) {
             writeln!(
                 f,
                 "has a rollback mark: its disk was rolled back, and another member has seen a later state; prefer that member"
