@@ -71,7 +71,8 @@
 //! in the last segment. [`StorageError::Corrupt`](quorate_consensus_api::StorageError::Corrupt) then names
 //! the file, the offset and the entries, and nothing on disk is changed. One case remains
 //! ambiguous: if the power fails within the 20 ms before the end marker is written, damage to the
-//! very last write is treated as a torn write.
+//! very last write looks like a torn write. Recovery truncates that write, and records its entries
+//! as a [`LostTail`](quorate_consensus_api::LostTail), so that the node does not deny them.
 //!
 //! A node whose log is damaged can rejoin its cluster without the log: see
 //! [`RecoveryMode::Quarantine`].
