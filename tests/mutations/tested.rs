@@ -10,90 +10,93 @@ use std::time::{Duration, Instant};
 /// Timeout of a suite. A suite that hangs counts as having detected the bug.
 const TIME_MAX: Duration = Duration::from_secs(240);
 
-/// Returns the suites that run against a bug in `part`: the name of each layer, and its arguments
-/// for `cargo test`.
-pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static str])] {
-    const ON: &str = "--features=quorate-mutation/mutations";
-    const ROOT_ON: &str = "--features=__mutations";
-    const RAFT: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-raft", ON]);
-    const PAXOS: (&str, &[&str]) = (
-        "protocol tests",
-        &["-p", "quorate-paxos", ON, "--test", "protocol"],
-    );
-    const NODE: (&str, &[&str]) = (
-        "unit tests",
-        &["-p", "quorate-node", "-p", "quorate-replica", ON, "--lib"],
-    );
-    const REPLICA: (&str, &[&str]) = (
-        "replica tests",
-        &[
-            "-p",
-            "quorate-tests",
-            ROOT_ON,
-            "--test",
-            "components",
-            "replica::",
-        ],
-    );
-    const VOCABULARY: (&str, &[&str]) = ("unit tests", &["-p", "quorate-consensus-api", ON]);
-    const ENGINE_PARTS: (&str, &[&str]) = ("unit tests", &["-p", "quorate-engine", ON]);
-    const FILE: (&str, &[&str]) = ("storage tests", &["-p", "quorate-storage-file", ON]);
-    const CONFORMANCE: (&str, &[&str]) = (
-        "conformance",
-        &[
-            "-p",
-            "quorate-tests",
-            ROOT_ON,
-            "--test",
-            "components",
-            "conformance::file",
-        ],
-    );
-    const FILES_OF_GROUPS: (&str, &[&str]) = (
-        "storage tests of groups",
-        &[
-            "-p",
-            "quorate-storage-file",
-            ON,
-            "--test",
-            "storage",
-            "groups::",
-        ],
-    );
-    const HOST: (&str, &[&str]) = (
-        "incidents of groups",
-        &[
-            "-p",
-            "quorate-tests",
-            ROOT_ON,
-            "--test",
-            "groups",
-            "incidents::raft::",
-        ],
-    );
-    const TORN: (&str, &[&str]) = (
-        "model checker",
-        &[
-            "-p",
-            "quorate-tests",
-            ROOT_ON,
-            "--test",
-            "model",
-            "torn::raft",
-        ],
-    );
-    const PORT: (&str, &[&str]) = ("unit tests", &["-p", "quorate-net", ON, "--lib"]);
-    const DISCOVERY: (&str, &[&str]) = (
-        "discovery tests",
-        &[
-            "-p",
-            "quorate-discovery",
-            ON,
-            "--test",
-            "machines",
-            "old_image",
-        ],
-    );
+/// The name of a layer of tests, and its arguments for `cargo test`.
+type Suite = (&'static str, &'static [&'static str]);
+
+const ON: &str = "--features=quorate-mutation/mutations";
+const ROOT_ON: &str = "--features=__mutations";
+const RAFT: Suite = ("protocol tests", &["-p", "quorate-raft", ON]);
+const PAXOS: Suite = (
+    "protocol tests",
+    &["-p", "quorate-paxos", ON, "--test", "protocol"],
+);
+const NODE: Suite = (
+    "unit tests",
+    &["-p", "quorate-node", "-p", "quorate-replica", ON, "--lib"],
+);
+const REPLICA: Suite = (
+    "replica tests",
+    &[
+        "-p",
+        "quorate-tests",
+        ROOT_ON,
+        "--test",
+        "components",
+        "replica::",
+    ],
+);
+const VOCABULARY: Suite = ("unit tests", &["-p", "quorate-consensus-api", ON]);
+const ENGINE_PARTS: Suite = ("unit tests", &["-p", "quorate-engine", ON]);
+const FILE: Suite = ("storage tests", &["-p", "quorate-storage-file", ON]);
+const CONFORMANCE: Suite = (
+    "conformance",
+    &[
+        "-p",
+        "quorate-tests",
+        ROOT_ON,
+        "--test",
+        "components",
+        "conformance::file",
+    ],
+);
+const FILES_OF_GROUPS: Suite = (
+    "storage tests of groups",
+    &[
+        "-p",
+        "quorate-storage-file",
+        ON,
+        "--test",
+        "storage",
+        "groups::",
+    ],
+);
+const HOST: Suite = (
+    "incidents of groups",
+    &[
+        "-p",
+        "quorate-tests",
+        ROOT_ON,
+        "--test",
+        "groups",
+        "incidents::raft::",
+    ],
+);
+const TORN: Suite = (
+    "model checker",
+    &[
+        "-p",
+        "quorate-tests",
+        ROOT_ON,
+        "--test",
+        "model",
+        "torn::raft",
+    ],
+);
+const PORT: Suite = ("unit tests", &["-p", "quorate-net", ON, "--lib"]);
+const DISCOVERY: Suite = (
+    "discovery tests",
+    &[
+        "-p",
+        "quorate-discovery",
+        ON,
+        "--test",
+        "machines",
+        "old_image",
+    ],
+);
+
+/// Returns the suites that run against a bug in `part`.
+pub(crate) fn suites(part: &str) -> &'static [Suite] {
     macro_rules! cluster {
         ($filter:literal) => {
             &[(

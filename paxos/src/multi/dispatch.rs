@@ -19,11 +19,9 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) {
         // A proposer sends itself only its own phase 1 report, read from its log.
-        let own_report = matches!(
-            message.body,
-            Body::Promise { .. } | Body::TornPromise { .. }
-        );
-        if from == self.node && !own_report {
+        let tail = message.body.lost_tail();
+        let is_report = tail.is_some() || matches!(message.body, Body::Promise { .. });
+        if from == self.node && !is_report {
             return;
         }
         let ballot = message.ballot;
@@ -70,7 +68,7 @@ impl MultiPaxos {
                     upto,
                     accepted,
                     last,
-                    tail: message.body.lost_tail(),
+                    tail,
                 };
                 self.on_promise(from, ballot, part, commit, entries);
                 self.on_peer_commit(from, commit, effects);

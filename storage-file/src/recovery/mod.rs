@@ -92,13 +92,12 @@ pub(crate) fn recover(
             progress(contents.file_bytes);
             contents.replay(segment, &mut logs);
             let summary = &logs.first.summary;
-            match next {
-                Some(next) => check_finished(&contents, segment, next, summary)?,
-                None => {
-                    let synced = synced::read(directory, store);
-                    let last = check_last(contents, segment, summary, synced, &mut warnings)?;
-                    last_segment = Some(last);
-                }
+            if let Some(next) = next {
+                check_finished(&contents, segment, next, summary)?;
+            } else {
+                let synced = synced::read(directory, store);
+                let last = check_last(contents, segment, summary, synced, &mut warnings)?;
+                last_segment = Some(last);
             }
         }
     }

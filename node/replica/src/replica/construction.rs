@@ -133,8 +133,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             snapshot.as_ref(),
             bootstrap,
         );
+        let status = engine.standing();
         let mut replica = Self {
-            log: LogState::new(&config, engine.standing().commit, summary.compacted),
+            log: LogState::new(&config, status.commit, summary.compacted),
             apply: Apply::recover(&config, &summary, restored),
             requests: Requests::new(&identity, &config),
             scheduled: Scheduled::default(),
@@ -160,14 +161,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             out: Outputs::default(),
             cx: Context {
                 is_hosted,
-                ..Context::new(
-                    identity,
-                    origin,
-                    config,
-                    E::CAPABILITIES,
-                    engine.standing(),
-                    now,
-                )
+                ..Context::new(identity, origin, config, E::CAPABILITIES, status, now)
             },
             engine,
             effects,
