@@ -210,7 +210,8 @@ fn accept_torn_forgets_the_lost_tail() {
         directory: directory.path().to_owned(),
         json: false,
     };
-    Action::Repair(repair).run_with(|error| panic!("{error}"));
+    let code = Action::Repair(repair).run_with(|error| panic!("{error}"));
+    assert_eq!(code, std::process::ExitCode::SUCCESS);
     let (_log, recovered) = open_at(directory.path(), inline_config()).unwrap();
     assert_eq!(recovered.outline.lost_tail, None);
 }

@@ -1,7 +1,6 @@
 //! A host returns to a group that has committed other entries in place of its own. `tests/replica`
 //! covers the protocol.
 
-use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate_tests::nodes::wait_until_stopped;
@@ -13,8 +12,7 @@ const IDS: [u64; 3] = [1, 2, 3];
 pub(crate) async fn hosted_group_with_replaced_entries_stops_at_each_start<E: Engine>() {
     let setup = ClusterSetup::<E>::new("shop", IDS).for_hosts();
     let try_start = |id: u64, name: &str| {
-        // The storage cannot distinguish an image of a whole disk from the original.
-        let config = short_segments().confirmed(RecoveryMode::AcceptMoved);
+        let config = short_segments();
         let logs = SharedFileLog::open_with_config(setup.directory(name), config).unwrap();
         let host = setup.host_builder(id).storage(logs).start().unwrap();
         let node = host.group(7, IDS, Sum(0)).start();
@@ -30,6 +28,8 @@ pub(crate) async fn hosted_group_with_replaced_entries_stops_at_each_start<E: En
     host_3.shutdown().await;
     host_2.shutdown().await;
     copy_directory(&setup.directory("2"), &setup.directory("image"));
+    // The storage cannot distinguish an image of a whole disk from the original.
+    std::fs::remove_file(setup.directory("image").join("PLACE")).unwrap();
 
     let (host_2, _node_2) = start(2, "2");
     count_to(&node_1, 5).await;
