@@ -155,3 +155,41 @@ pub(crate) async fn hosted_group_waits_for_the_only_intact_copy<E: Engine>() {
         host.shutdown().await;
     }
 }
+
+/// `data/<commit>` has the logs that this commit wrote: node 2 has stored a lost tail, and the
+/// states of its peers. To write the data of a new format, run this test with
+/// `QUORATE_WRITE_DATA=<directory>`.
+#[cfg(feature = "raft")]
+#[tokio::test]
+async fn stored_lost_tail_of_every_format_still_counts() {
+    use quorate::FileLog;
+    use quorate::config::FileLogConfig;
+    use quorate_tests::copy_directory;
+
+    let small = || {
+        ClusterSetup::<quorate::Raft>::new("shop", IDS).logs(|path| {
+            let config = FileLogConfig::default().segment_bytes(8 << 10);
+            FileLog::open_with_config(path, config.files_renumbered(true)).unwrap()
+        })
+    };
+    let written = small();
+    damage_node_2(&written, 0).await;
+    written.start_node(2, Sum(0)).shutdown().await;
+    let current =
+        std::env::var_os("QUORATE_WRITE_DATA").map_or(written.directory("data"), Into::into);
+    for id in ["1", "2", "3"] {
+        copy_directory(&written.directory(id), &current.join(id));
+    }
+    let stored = quorate_tests::root().join("tests/cluster/failures/data/3fbedd43");
+    for data in [current, stored] {
+        let setup = small();
+        for id in ["1", "2", "3"] {
+            copy_directory(&data.join(id), &setup.directory(id));
+        }
+        let [node_2, node_3] = [2, 3].map(|id| setup.start_node(id, Sum(0)));
+        wait_until_node_1_is_missed(&node_2).await;
+        let node_1 = setup.start_node(1, Sum(0));
+        assert!(read_sum(&node_3).await > COMMAND);
+        stop([node_1, node_2, node_3]).await;
+    }
+}
