@@ -8,11 +8,13 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::{LostTail, MessageError, Note, StorageError, StoreId, Wire, wire};
+use quorate_consensus_api::{
+    LogSummary, LostTail, MessageError, Note, StorageError, StoreId, Wire, wire,
+};
 use quorate_lock::lock;
 use quorate_mutation::mutated;
 
-use crate::disk::Folder;
+use crate::disk::{File, Folder};
 use crate::format::operation::LogId;
 use crate::format::segment;
 use crate::index::logs::Logs;
@@ -44,11 +46,13 @@ struct State {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct LogNotes {
     lost_tail: Option<LostTail>,
+    is_tail_accepted: bool,
     peer_states: Bytes,
 }
 
 wire!(LogNotes {
     lost_tail,
+    is_tail_accepted,
     peer_states
 });
 wire!(LogId { group, number });
@@ -62,9 +66,18 @@ impl Notes {
         logs: &Logs,
         lost: &LostEntries,
     ) -> Result<(), StorageError> {
-        let path = directory.path().join(FILE);
-        let file = read(directory).map_err(StorageError::io("cannot read", path))?;
-        let stored = file.map_or_else(|| Ok(BTreeMap::new()), |bytes| decode(&bytes, store));
+        let path = directory.path();
+        let names = directory.list();
+        let names = names.map_err(StorageError::io("cannot list", path))?;
+        let stored = if names.iter().any(|name| name == FILE) {
+            let file = directory.open(FILE);
+            let file = file.map_err(StorageError::io("cannot open", path.join(FILE)))?;
+            // A sector that cannot be read counts as damage.
+            let bytes = read(&*file).ok();
+            bytes.and_then(|bytes| decode(&bytes, store).ok())
+        } else {
+            Some(BTreeMap::new())
+        };
         // A damaged file may have recorded a lost tail.
         let lost = stored.as_ref().map_or(&LostEntries::Unknown, |_| lost);
         let mut stored = stored.unwrap_or_default();
@@ -73,8 +86,9 @@ impl Notes {
         // A node acknowledges no entry before it has stored a term or a promise.
         for (id, _) in logs.iter().filter(|it| it.1.summary.hard_state.is_some()) {
             if let Some(tail) = lost.of(id) {
-                let known = &mut stored.entry(id).or_default().lost_tail;
-                *known = Some(known.map_or(tail, |known| known.union(tail)));
+                let notes = stored.entry(id).or_default();
+                notes.lost_tail = Some(notes.lost_tail.map_or(tail, |known| known.union(tail)));
+                notes.is_tail_accepted = false;
                 has_new_tail = true;
             }
         }
@@ -89,8 +103,12 @@ impl Notes {
         Ok(())
     }
 
-    pub(crate) fn lost_tail(&self, id: LogId) -> Option<LostTail> {
-        lock(&self.0).logs.get(&id)?.lost_tail
+    /// Adds the lost tail of the log `id` to its `summary`.
+    pub(crate) fn complete(&self, id: LogId, summary: &mut LogSummary) {
+        if let Some(notes) = lock(&self.0).logs.get(&id) {
+            summary.lost_tail = notes.lost_tail;
+            summary.is_tail_accepted = notes.is_tail_accepted;
+        }
     }
 
     pub(crate) fn peer_states(&self, id: LogId) -> Bytes {
@@ -104,7 +122,7 @@ impl Notes {
         let mut state = lock(&self.0);
         let notes = state.logs.entry(id).or_default();
         match note {
-            Note::TailRecovered => notes.lost_tail = None,
+            Note::TailRecovered => (notes.lost_tail, notes.is_tail_accepted) = (None, false),
             Note::PeerStates(states) => notes.peer_states = states,
             _ => return false, // `Note` is not exhaustive
         }
@@ -116,12 +134,14 @@ impl Notes {
         lock(&self.0).logs.remove(&id);
     }
 
-    /// Forgets all lost tails in memory, and returns their number.
+    /// Accepts all lost tails in memory. Returns whether there is any.
     #[cfg(feature = "tool")]
-    pub(crate) fn forget_lost_tails(&self) -> usize {
-        let mut state = lock(&self.0);
-        let logs = state.logs.values_mut();
-        logs.filter_map(|notes| notes.lost_tail.take()).count()
+    pub(crate) fn accept_lost_tails(&self) -> bool {
+        let logs = &mut lock(&self.0).logs;
+        for notes in logs.values_mut() {
+            notes.is_tail_accepted = notes.lost_tail.is_some();
+        }
+        logs.values().any(|notes| notes.is_tail_accepted)
     }
 
     /// Returns the time until a write is due, or `None` if the file lacks no change.
@@ -160,15 +180,10 @@ impl Notes {
     }
 }
 
-/// Returns the content of the file, or `None` if it is missing.
-fn read(directory: &dyn Folder) -> io::Result<Option<Vec<u8>>> {
-    if !directory.list()?.iter().any(|name| name == FILE) {
-        return Ok(None);
-    }
-    let file = directory.open(FILE)?;
+fn read(file: &dyn File) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; file.size()? as usize];
     file.read_at(&mut bytes, 0)?;
-    Ok(Some(bytes))
+    Ok(bytes)
 }
 
 fn encode(store: StoreId, logs: &BTreeMap<LogId, LogNotes>) -> BytesMut {
@@ -213,6 +228,7 @@ mod tests {
                 last: Index(4),
                 generation: Generation::new(5, NodeId(6)),
             }),
+            is_tail_accepted: true,
             peer_states: "ab".into(),
         };
         let logs = BTreeMap::from([(id, notes)]);
@@ -224,7 +240,7 @@ mod tests {
             &2_u64.to_le_bytes(),
             &[1],
             &[3_u64, 4, 5, 6].map(u64::to_le_bytes).concat(),
-            b"\x02\0\0\0ab",
+            b"\x01\x02\0\0\0ab",
         ];
         assert_eq!(bytes[..bytes.len() - 4], fields.concat());
         assert_eq!(decode(&bytes, StoreId(9)), Ok(logs));

@@ -57,6 +57,7 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
     last_write {
         cluster_waits_for_the_only_intact_copy,
         majority_with_an_intact_copy_serves,
+        accepted_tail_is_no_rollback,
         hosted_group_waits_for_the_only_intact_copy,
     }
     conflicts {

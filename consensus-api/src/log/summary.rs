@@ -41,6 +41,9 @@ pub struct LogSummary {
     /// storage reports them at each start, until it gets
     /// [`Note::TailRecovered`](crate::Note::TailRecovered). No operation changes this field.
     pub lost_tail: Option<LostTail>,
+    /// Whether an operator has accepted the loss of `lost_tail`. The node's votes then count fully,
+    /// and its peers still do not take the loss for a rollback of the disk.
+    pub is_tail_accepted: bool,
     /// The entries, in ascending order; a gap between runs is a hole in the log.
     runs: SmallVec<[Run; 1]>,
     /// The membership entries, in ascending order.

@@ -30,11 +30,13 @@ pub(crate) struct TailRecovery {
 }
 
 impl TailRecovery {
-    pub(crate) fn new(cx: &Context) -> Self {
+    /// Begins a recovery. If the loss `is_accepted`, the cluster does not wait because of it.
+    pub(crate) fn new(is_accepted: bool, cx: &Context) -> Self {
+        let overdue_at = cx.now + cx.config.election_timeout_max * 2;
         Self {
             own_entry: None,
             propose_at: cx.now,
-            overdue_at: cx.now + cx.config.election_timeout_max * 2,
+            overdue_at: if is_accepted { Time::MAX } else { overdue_at },
             has_warned: false,
             connected: BTreeSet::new(),
         }
@@ -112,17 +114,18 @@ impl TailRecovery {
         };
         let absent = effective.members().filter(is_absent);
         let absent: Vec<String> = absent.map(|voter| format!("node {voter}")).collect();
-        let absent = if absent.is_empty() {
-            "all other voters".to_owned()
+        let (absent, action) = if absent.is_empty() {
+            let action = "reach each other, and upgrade those that run quorate 0.1.3";
+            ("all other voters".to_owned(), action)
         } else {
-            absent.join(" and ")
+            (absent.join(" and "), "can be reached")
         };
         let cause = format!(
             "the last write of node {node} before a crash is torn or damaged, and the node may have \
              acknowledged it. The cluster waits for {absent}, which may have the only intact copy"
         );
         let remedy = format!(
-            "make sure that {absent} can be reached. If that data is lost for good, stop node {node}, \
+            "make sure that {absent} {action}. If that data is lost for good, stop node {node}, \
              run `{} log accept-torn` on its directory, and start it again. The last acknowledged \
              writes may then be lost",
             program_name()

@@ -69,7 +69,7 @@ impl LogStorage for GroupLog {
             .logs()
             .get(self.id)
             .map_or_default(|log| log.summary.clone());
-        outline.lost_tail = shared.notes.lost_tail(self.id);
+        shared.notes.complete(self.id, &mut outline);
         Ok(Recovered {
             store: self.id.store(self.shared.store),
             outline,

@@ -340,7 +340,8 @@ fn check_last(
     ));
     // A record below the batches' own record is outdated: another release has written the log since.
     let may_be_acknowledged = match synced.filter(|synced| *synced >= contents.confirmed_batch) {
-        Some(synced) => synced >= contents.expected,
+        // A kill leaves the beginning of a write, so no later batch follows the invalid one.
+        Some(synced) => synced >= contents.expected || tail.highest_seq > contents.expected,
         None => tail.is_torn || !(tail.begins_blank || contents.is_closed),
     };
     let lost = if may_be_acknowledged {

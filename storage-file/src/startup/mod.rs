@@ -43,15 +43,6 @@ pub(crate) fn attach(
             path: directory.path().to_owned(),
         });
     }
-    // With an unsafe truncation, the operator has accepted the loss.
-    let is_accepted = config.confirmed.truncates(store);
-    let lost = if is_accepted {
-        &LostEntries::NONE
-    } else {
-        &last.lost
-    };
-    let notes = &resources.shared.notes;
-    notes.recover(&*directory, store, &logs, lost)?;
     resync_tail(&*directory, &last)?;
     // Keep the first spare (a preallocated, unused segment file) if it has the configured size.
     // Remove all other spares.
@@ -64,8 +55,18 @@ pub(crate) fn attach(
     let first_base = snapshots::bases::first_usable(&logs.first.summary);
     snapshots::remove_leftovers(&*directory, first_base, &resources.shared)?;
     snapshots::copy_identity(&*directory, identity, store, is_substitute)?;
+    // With an unsafe truncation, the operator has accepted the loss.
+    let is_accepted = config.confirmed.truncates(store);
+    let lost = if is_accepted {
+        &LostEntries::NONE
+    } else {
+        &last.lost
+    };
+    let notes = &resources.shared.notes;
+    // This write follows the removals, which may free the space for it.
+    notes.recover(&*directory, store, &logs, lost)?;
     let mut outline = logs.first.summary.clone();
-    outline.lost_tail = notes.lost_tail(LogId::FIRST);
+    notes.complete(LogId::FIRST, &mut outline);
     let recovered = Recovered {
         store,
         outline,

@@ -182,7 +182,7 @@ fn identity_of(directory: &dyn Folder) -> Result<Identity, StartError> {
     })
 }
 
-/// Cuts a torn tail like a start, and forgets the lost tails of all logs in the directory.
+/// Cuts a torn tail like a start, and accepts the lost tails of all logs in the directory.
 fn accept_torn(path: &Path) -> Result<RepairOutcome, StartError> {
     let mut log = FileLog::open(path)?;
     let directory = log.resources.directory.clone();
@@ -193,7 +193,7 @@ fn accept_torn(path: &Path) -> Result<RepairOutcome, StartError> {
     log.attach_logs(&identity, true)?;
     let node = identity.node;
     let notes = &log.resources.shared.notes;
-    if notes.forget_lost_tails() == 0 {
+    if !notes.accept_lost_tails() {
         return Ok(RepairOutcome::Unchanged(format!(
             "Nothing was done: node {node} has lost no write that it may have acknowledged."
         )));

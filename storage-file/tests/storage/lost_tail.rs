@@ -121,6 +121,17 @@ fn damage_to_the_last_vote_is_never_taken_for_a_torn_write() {
 }
 
 #[test]
+fn damage_to_the_copy_of_a_start_is_never_taken_for_a_torn_write() {
+    let disk = crashed();
+    let log = open(&disk, inline_config()).unwrap();
+    disk.crash();
+    drop(log);
+    flip(&disk, &PAYLOAD, 0);
+    let refused = open(&disk, inline_config()).unwrap_err();
+    assert!(matches!(refused, StorageError::Corrupt { .. }), "{refused}");
+}
+
+#[test]
 fn shared_log_reports_a_tail_to_the_groups_that_may_have_lost_one() {
     let tails = |before| {
         let disk = SimulatedDisk::new(1);
@@ -160,6 +171,12 @@ fn peer_states_reach_the_file_of_a_running_log_and_survive_a_restart() {
 /// write had been synced before it was damaged.
 #[cfg(target_os = "linux")]
 fn killed(is_synced: bool) -> tempfile::TempDir {
+    crashed_in_this_boot(is_synced, |bytes| bytes.fill(0))
+}
+
+/// Leaves the files of a log whose last write has `damage` from its payload on.
+#[cfg(target_os = "linux")]
+fn crashed_in_this_boot(is_synced: bool, damage: fn(&mut [u8])) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let files = || {
         let paths = fs::read_dir(&directory)
@@ -177,7 +194,7 @@ fn killed(is_synced: bool) -> tempfile::TempDir {
     drop(log);
     for (mut bytes, path) in files {
         if let Some(at) = find(&bytes, &PAYLOAD) {
-            bytes[at..].fill(0);
+            damage(&mut bytes[at..]);
         }
         fs::write(path, bytes).unwrap();
     }
@@ -200,9 +217,18 @@ fn write_that_a_kill_interrupts_is_no_lost_tail() {
     assert_eq!(lost_tail(true), Some(LostTail::UNKNOWN));
 }
 
+/// A volume that is detached by force loses its page cache within one boot.
+#[cfg(target_os = "linux")]
+#[test]
+fn complete_write_with_damage_is_a_lost_tail_although_its_sync_is_not_recorded() {
+    let directory = crashed_in_this_boot(false, |bytes| bytes[0] ^= 1);
+    let (_log, recovered) = open_at(directory.path(), inline_config()).unwrap();
+    assert_eq!(recovered.outline.lost_tail, Some(third_entry()));
+}
+
 #[cfg(all(target_os = "linux", feature = "tool"))]
 #[test]
-fn accept_torn_forgets_the_lost_tail() {
+fn accept_torn_accepts_the_lost_tail() {
     use quorate_storage_file::tool::{Action, Repair};
 
     let directory = killed(true);
@@ -213,5 +239,5 @@ fn accept_torn_forgets_the_lost_tail() {
     let code = Action::Repair(repair).run_with(|error| panic!("{error}"));
     assert_eq!(code, std::process::ExitCode::SUCCESS);
     let (_log, recovered) = open_at(directory.path(), inline_config()).unwrap();
-    assert_eq!(recovered.outline.lost_tail, None);
+    assert!(recovered.outline.is_tail_accepted);
 }

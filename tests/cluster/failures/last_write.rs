@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use quorate::engine::Engine;
 use quorate::health::ProblemKind;
 use quorate::{Node, NodeId};
+use quorate_storage_file::tool::{Action, Repair};
 use quorate_tests::nodes::wait_for_agreed_version;
 use quorate_tests::sum::{Sum, count_to, read_sum};
 use quorate_tests::wait::eventually;
@@ -125,6 +127,21 @@ pub(crate) async fn cluster_waits_for_the_only_intact_copy<E: Engine>() {
 pub(crate) async fn majority_with_an_intact_copy_serves<E: Engine>() {
     let setup = ClusterSetup::<E>::new("shop", IDS).on_files();
     let sum = damage_node_2(&setup, 0).await;
+    let [node_1, node_2] = [1, 2].map(|id| setup.start_node(id, Sum(0)));
+    assert_eq!(read_sum(&node_2).await, sum);
+    stop([node_1, node_2]).await;
+}
+
+/// The peer has seen the lost entry, and must not take its loss for a rollback.
+pub(crate) async fn accepted_tail_is_no_rollback<E: Engine>() {
+    let setup = ClusterSetup::<E>::new("shop", IDS).on_files();
+    let sum = damage_node_2(&setup, IN_HEADER).await;
+    let repair = Repair::AcceptTorn {
+        directory: setup.directory(2),
+        json: false,
+    };
+    let code = Action::Repair(repair).run_with(|error| panic!("{error}"));
+    assert_eq!(code, ExitCode::SUCCESS);
     let [node_1, node_2] = [1, 2].map(|id| setup.start_node(id, Sum(0)));
     assert_eq!(read_sum(&node_2).await, sum);
     stop([node_1, node_2]).await;

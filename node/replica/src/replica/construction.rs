@@ -28,7 +28,6 @@ use crate::leadership::succession::Succession;
 use crate::log::LogState;
 use crate::log::watermark_timer::WatermarkTimer;
 use crate::log_time::LogClock;
-use crate::lost_tail::TailRecovery;
 use crate::members::Members;
 use crate::members::bootstrap::Bootstrap;
 use crate::members::joining::initial_state_error;
@@ -167,9 +166,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             effects,
         };
         replica.cx.warn_of_all(warnings);
-        replica.tail_recovery = summary
-            .lost_tail
-            .map(|_| TailRecovery::new(&replica.cx).into());
+        replica.begin_tail_recovery(&summary);
         replica.report_restored_state(snapshot, logged, restored);
         replica.store_origin();
         Ok(replica)

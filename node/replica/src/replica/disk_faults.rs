@@ -1,10 +1,11 @@
 //! Routes the notes that protect acknowledged writes from a damaged or rolled-back disk.
 
 use bytes::Bytes;
-use quorate_consensus_api::{Engine, Note};
+use quorate_consensus_api::{Engine, LogSummary, Note};
 use quorate_mutation::mutated;
 
 use crate::context::outputs::Action;
+use crate::lost_tail::TailRecovery;
 use crate::replica::Replica;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -24,6 +25,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.engine.forget_lost_tail();
             self.cx.actions.push(Action::KeepNote(Note::TailRecovered));
         }
+    }
+
+    /// Begins the recovery of a lost tail, if the recovered log has one.
+    pub(super) fn begin_tail_recovery(&mut self, summary: &LogSummary) {
+        if summary.lost_tail.is_none() {
+            return;
+        }
+        if summary.is_tail_accepted {
+            self.engine.forget_lost_tail();
+        }
+        let recovery = TailRecovery::new(summary.is_tail_accepted, &self.cx);
+        self.tail_recovery = Some(recovery.into());
     }
 
     /// Continues or ends the recovery of a lost tail.

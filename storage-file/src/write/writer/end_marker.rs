@@ -8,9 +8,11 @@ use quorate_consensus_api::StorageError;
 use quorate_mutation::mutated;
 
 use super::{EMPTY_BATCH_BYTES, Writer};
-use crate::format::batch::PAGE_BYTES;
+use crate::format::batch::{self, BatchHeader, BatchPosition, PAGE_BYTES};
 
 const SECTOR_BYTES: u64 = 512;
+/// Number of batches in an end marker.
+pub(super) const BATCHES: u64 = 2;
 
 /// Kind of end marker. Each marker consists of two empty batches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,6 +23,30 @@ pub(crate) enum EndMarker {
     /// The log is closed. The second batch begins a page, at least one page after the end of the
     /// data.
     Closed,
+}
+
+/// Appends an end marker to `file`, the bytes of a new segment that end with the batch `copied`,
+/// whose header has `checksum`. Returns the checksum of the last header.
+///
+/// The batch holds acknowledged votes and entries, so damage to it must never look like a torn
+/// write. The marker may call it durable, because the file is synced before it gets its name.
+pub(super) fn append_to_copy(copied: &BatchPosition, checksum: u32, file: &mut Vec<u8>) -> u32 {
+    let end = file.len() as u64 + EMPTY_BATCH_BYTES;
+    let paddings = [end.next_multiple_of(SECTOR_BYTES) - end, 0];
+    let batches = (copied.header.seq + 1..).zip(paddings);
+    batches.fold(checksum, |prev_checksum, (seq, padding)| {
+        let position = BatchPosition {
+            seed: copied.seed,
+            offset: file.len() as u64,
+            header: BatchHeader {
+                seq,
+                durable_seq: copied.header.seq,
+                prev_checksum,
+                ..copied.header
+            },
+        };
+        batch::encode(&[], padding as usize, &position, file)
+    })
 }
 
 impl Writer {

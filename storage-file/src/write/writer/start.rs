@@ -15,7 +15,7 @@ use quorate_mutation::mutated;
 
 use super::cleaning::Cleaning;
 use super::rotation::{Seal, begin_segment};
-use super::{EndMarker, GRADUAL_FILL_BYTES_MIN, Writer};
+use super::{EndMarker, GRADUAL_FILL_BYTES_MIN, Writer, end_marker};
 use crate::disk::{File, Folder};
 use crate::format::batch::{self, BatchHeader, BatchPosition, Body, HEADER_BYTES, PAGE_BYTES};
 use crate::format::operation::Seed;
@@ -370,6 +370,7 @@ impl Writer {
         let Some(checksum) = copy_operations(old, last.segment.seed, &position, &mut page) else {
             return Ok(None);
         };
+        let checksum = end_marker::append_to_copy(&position, checksum, &mut page);
         allocation.write(directory, &page)?;
         // Verify the copy by reading it as the next start would, before anything depends on it.
         let contents = Contents::read(directory, &segment, None)?;
@@ -427,7 +428,7 @@ impl Writer {
         self.shared.set_seed(segment.seed);
         self.capacity = segment.header.prepared_bytes;
         self.end = bytes;
-        self.next_batch = first_batch + 1;
+        self.next_batch = first_batch + 1 + end_marker::BATCHES;
         self.prev_checksum = checksum;
         self.oldest_recorded = oldest_needed;
         self.removable_before = Some(oldest_needed);
