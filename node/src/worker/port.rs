@@ -147,11 +147,18 @@ impl WorkerPort {
                 worker.run_timed(|worker| worker.apply_all(works.drain(..), feedback));
                 true
             }
-            // Send only the snapshot to a thread. From there, each response to a preceding command
+            // Send only the snapshot to a thread. From there, each response to another command
             // would have to wake the runtime.
-            Location::Inline(_) if matches!(works[..], [_, .., ApplyWork::Snapshot]) => {
-                let snapshot = Work::Apply(works.split_off(works.len() - 1));
-                self.apply(works, feedback) && self.dispatch(snapshot, feedback)
+            Location::Inline(_)
+                if let Some(at) = works
+                    .iter()
+                    .position(|it| matches!(it, ApplyWork::Snapshot)) =>
+            {
+                let mut following = works.split_off(at + 1);
+                let snapshot = Work::Apply(works.split_off(at));
+                (works.is_empty() || self.apply(works, feedback))
+                    && self.dispatch(snapshot, feedback)
+                    && (following.is_empty() || self.apply(&mut following, feedback))
             }
             _ => self.dispatch(Work::Apply(mem::take(works)), feedback),
         }
