@@ -364,7 +364,8 @@ fn heartbeat_bytes<E: Engine>() -> usize {
 
 /// Restarts `hosts`, and checks the cost. Only the groups that these hosts lead may wake, with
 /// about one election each. Their traffic must stay below that of their heartbeats in two election
-/// timeouts. Each other group may cost one record in the full resync.
+/// timeouts, plus the checks for a rollback between each two members. Each other group may cost one
+/// record in the full resync.
 fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: usize) {
     let before = generations(cluster);
     let sent = cluster.simulation.traffic();
@@ -413,8 +414,10 @@ fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: 
         elections <= leaderless + leaderless / 4,
         "{elections} elections for {leaderless} groups"
     );
+    // In each direction: the seen state, and the queries and responses for checksums.
+    let check_bytes = 6 * 500;
     assert!(
-        bytes as usize <= 200 * groups + 4 * heartbeat_bytes * leaderless,
+        bytes as usize <= 200 * groups + (4 * heartbeat_bytes + check_bytes) * leaderless,
         "{bytes} bytes for {leaderless} of {groups} groups"
     );
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate::engine::Engine;
-use quorate_consensus_api::{Index, LostTail};
+use quorate_consensus_api::{Index, LostTail, NodeId};
 use quorate_testkit::protocol::{Cluster, EngineDisk};
 use quorate_testkit::workbench::{Bounds, Workbench};
 
@@ -116,7 +116,10 @@ fn search_of<E: Engine>(is_identified: bool) -> (Workbench<E>, Bounds) {
 
 fn damaged_last_write_keeps_invariants<E: Engine>() {
     for is_identified in [false, true] {
-        let (start, bounds) = search_of::<E>(is_identified);
+        let (start, mut bounds) = search_of::<E>(is_identified);
+        if E::CAPABILITIES.leader {
+            bounds.timeouts = [2, 3].into_iter().map(NodeId).collect();
+        }
         explore("a damaged last write", &start, bounds);
     }
 }

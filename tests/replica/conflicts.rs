@@ -205,7 +205,7 @@ pub(crate) fn node_that_is_never_idle_records_its_commit_index<E: Engine>() {
 
 pub(crate) fn members_with_all_entries_get_no_snapshot_after_a_crash<E: Engine>() {
     let mut trio = Trio::<E>::with_config(0, NodeConfig::default().keep_bytes(0));
-    (1..5).for_each(|command| trio.decide(1, command));
+    (10..30).for_each(|command| trio.decide(1, command));
     trio.replica_mut(1).take_snapshot(0);
     trio.advance(Duration::from_secs(1));
     assert!(trio.replica(1).compacted_index() > Index(1), "{}", E::NAME);

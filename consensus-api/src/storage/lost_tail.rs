@@ -44,6 +44,11 @@ impl LostTail {
         }
     }
 
+    /// Returns whether the lost entries are identified, and none is newer than `generation`.
+    pub fn is_at_most(self, generation: Generation) -> bool {
+        self.last < Self::UNKNOWN.last && self.generation <= generation
+    }
+
     /// Returns whether a member with this `log` and commit index knows at least as much as the
     /// tail: each index of the tail is committed, or has an entry of at least the tail's generation.
     pub fn is_covered_by(self, log: &LogSummary, commit: Index) -> bool {
@@ -101,6 +106,7 @@ mod tests {
         assert!(is_covered(3, 6, 2, 3), "a committed older entry");
         assert!(!is_covered(6, 8, 2, 0), "a hole");
         assert!(!is_covered(9, 10, 3, 9), "the end of the log");
+        assert!(!LostTail::UNKNOWN.is_at_most(generation(9)));
         assert!(!LostTail::UNKNOWN.is_covered_by(&log, Index(9)));
     }
 }

@@ -54,7 +54,7 @@ enum Gap {
     /// Values that the proposer's own report makes up for.
     InOwnReport,
     /// Values that the proposer may lack too.
-    Open,
+    Open(LostTail),
 }
 
 /// One part of a phase 1 report. It covers the slots from `from` to the last attached entry, or to
@@ -118,13 +118,20 @@ impl PhaseOne {
             .map_or(0, |covered| covered.0)
     }
 
-    /// Returns how the report of `voter` counts for the slots up to `slot`. `node` is the proposer.
-    fn vote(&self, voter: NodeId, node: NodeId, slot: Index) -> Vote {
-        let reaches = |voter| self.covered(voter) >= slot.0;
+    /// Returns how the report of `voter` counts for the slots `first ..= last`. `node` is the
+    /// proposer.
+    fn vote(&self, voter: NodeId, node: NodeId, first: Index, last: Index) -> Vote {
+        let reaches = |voter| self.covered(voter) >= last.0;
+        let is_reported = |tail: LostTail| {
+            let value = self.values.get(&first).filter(|_| first == last);
+            value.is_some_and(|value| tail.is_at_most(value.generation))
+        };
         match self.report(voter).map(|report| report.gap) {
             _ if !reaches(voter) => Vote::Absent,
             Some(Gap::None) => Vote::Intact,
             Some(Gap::InOwnReport) if reaches(node) => Vote::Intact,
+            Some(Gap::Open(tail)) if last < tail.first || tail.last < first => Vote::Intact,
+            Some(Gap::Open(tail)) if is_reported(tail) => Vote::Intact,
             _ => Vote::Torn,
         }
     }
@@ -229,7 +236,7 @@ impl MultiPaxos {
         let gap = match (part.tail, self.log.judge(part.tail, self.commit)) {
             (None, _) => Gap::None,
             (_, Vote::Intact) => Gap::InOwnReport,
-            _ => Gap::Open,
+            (Some(tail), _) => Gap::Open(tail),
         };
         let known = self.commit.max(commit); // chosen slots need no report
         let State::Proposing(leading) = &mut self.state else {
@@ -250,7 +257,7 @@ impl MultiPaxos {
             return;
         };
         // A complete report with a gap is requested again at the next heartbeat, and not at once.
-        report.is_requested = gap == Gap::Open && report.covered == Some(LAST_SLOT);
+        report.is_requested = matches!(gap, Gap::Open(_)) && report.covered == Some(LAST_SLOT);
         report.gap = gap;
         let covered = report.covered.unwrap_or_default().max(known);
         let upto = entries.last().map_or(part.upto, |last| last.index);
@@ -311,7 +318,7 @@ impl MultiPaxos {
             let wanted = match report.covered {
                 None => true, // the voter has not promised yet
                 // The voter may have caught up since, or an operator may have accepted its loss.
-                Some(LAST_SLOT) => report.gap == Gap::Open,
+                Some(LAST_SLOT) => matches!(report.gap, Gap::Open(_)),
                 Some(_) => from <= end && (!is_full || from <= next),
             };
             if !wanted || report.is_requested {
@@ -430,7 +437,7 @@ impl MultiPaxos {
                 return;
             };
             let is_revealed = |phase_one: &PhaseOne, upto| {
-                let vote = |voter| phase_one.vote(voter, node, upto);
+                let vote = |voter| phase_one.vote(voter, node, slot, upto);
                 quorums.includes_every_commit(configurations.at(slot), vote)
             };
             if !is_revealed(phase_one, slot) {

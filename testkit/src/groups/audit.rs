@@ -268,7 +268,7 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
     type Reader = L::Reader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        let recovered = self.log.attach(identity)?;
+        let mut recovered = self.log.attach(identity)?;
         let reader = self.log.reader();
         let entries = expect_ready(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
         let found = Image::of(recovered.outline.clone(), entries?);
@@ -280,6 +280,15 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
         violation
             .into_iter()
             .for_each(|what| self.auditor.report_violation(self.group, &what));
+        if let Some(group) = self.auditor.state.lock().groups.get_mut(&self.group) {
+            let outline = &mut recovered.outline;
+            if outline.lost_tail.is_some() && !group.accepts_torn {
+                group.torn.insert(identity.node);
+            } else {
+                outline.is_tail_accepted = outline.lost_tail.is_some();
+                group.torn.remove(&identity.node);
+            }
+        }
         Ok(recovered)
     }
 
@@ -297,6 +306,12 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
     }
 
     fn keep_note(&mut self, note: Note) {
+        let Auditor { process, state, .. } = &self.auditor;
+        if note == Note::TailRecovered
+            && let Some(group) = state.lock().groups.get_mut(&self.group)
+        {
+            group.torn.remove(&process.id());
+        }
         self.log.keep_note(note);
     }
 

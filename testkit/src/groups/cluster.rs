@@ -257,6 +257,7 @@ impl<E: Engine> Cluster<E> {
             busy_at,
             faults: ActiveFaults {
                 is_unstable,
+                has_torn_member: !self.state.lock().group(group).torn.is_empty(),
                 ..ActiveFaults::default()
             },
             ..View::default()

@@ -84,7 +84,10 @@ impl Leadership {
             .members
             .values()
             .any(|condition| *condition == MemberHealth::Degraded);
-        if self.capabilities.leader && !is_degraded && !self.faults.is_unstable {
+        // With a torn write, only all members together are certain to elect a leader.
+        let has_all = |clique: &Vec<NodeId>| clique.len() == self.faults.members.len();
+        let may_wait = self.faults.has_torn_member && !self.clique.as_ref().is_some_and(has_all);
+        if self.capabilities.leader && !is_degraded && !self.faults.is_unstable && !may_wait {
             violations.extend(self.check_generation(view));
             violations.extend(self.check_followers(view));
             let before = std::mem::take(&mut self.anomalies);

@@ -162,7 +162,8 @@ impl<E: Engine> Cluster<E> {
         let is_bootstrapped = self.state.lock().group(group).not_bootstrapped.is_empty();
         let is_due = members.contains(&old)
             && (old == new || !members.contains(&new))
-            && !self.is_replacing(group);
+            && !self.is_replacing(group)
+            && self.state.lock().group(group).torn.is_empty();
         // A lagging replica may still have the id of an earlier log of this host.
         let is_current = |store: &_| !self.state.lock().former_stores.contains(store);
         let Some(store) =
@@ -177,6 +178,7 @@ impl<E: Engine> Cluster<E> {
             new,
         };
         self.state.lock().former_stores.insert(store);
+        self.state.lock().group(group).accepts_torn = true;
         self.simulation
             .log(format_args!("{goal:?} begins with {first:?}"));
         self.replacements

@@ -44,6 +44,11 @@ pub(super) struct Group {
     pub(super) busy_at: Duration,
     /// Whether an operator is changing the membership.
     pub(super) is_changing: bool,
+    /// The members whose votes count only in part, because they have cut a torn write.
+    pub(super) torn: BTreeSet<NodeId>,
+    /// Whether an operator has begun a replacement. The group cannot wait for the old member, so
+    /// the operator accepts torn writes from then on.
+    pub(super) accepts_torn: bool,
 }
 
 /// The operator's settings for the replica of one group on one host.

@@ -62,6 +62,8 @@ pub(super) struct ActiveFaults {
     /// Whether frames are being lost or delayed, the membership is changing, or the bootstrap may
     /// be incomplete.
     pub(super) is_unstable: bool,
+    /// Whether a member has cut a torn write, and has not caught up yet.
+    pub(super) has_torn_member: bool,
 }
 
 impl ActiveFaults {

@@ -125,7 +125,11 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        self.log.inner.attach(identity)
+        // Scenarios expect a majority to serve, so their operator accepts torn writes. These faults
+        // damage no acknowledged write.
+        let mut recovered = self.log.inner.attach(identity)?;
+        recovered.outline.is_tail_accepted = recovered.outline.lost_tail.is_some();
+        Ok(recovered)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {

@@ -17,7 +17,8 @@ pub struct Image {
 impl Image {
     /// Builds an image from the summary and the entries that a storage reports.
     pub(crate) fn of(mut summary: LogSummary, entries: Vec<Entry>) -> Self {
-        summary.lost_tail = None; // not a part of the contents
+        // The lost tail is not a part of the contents.
+        (summary.lost_tail, summary.is_tail_accepted) = (None, false);
         let LogSummary {
             compacted,
             compacted_generation,

@@ -99,6 +99,7 @@ async fn damage_node_2<E: Engine>(setup: &ClusterSetup<E, quorate::FileLog>, bef
     count_to(&node_3, 1).await;
     wait_for_agreed_version([&node_1, &node_2, &node_3]).await;
     node_3.shutdown().await;
+    count_to(&node_1, 2).await; // a new term is not part of the last write
     let (sum, [segment]) = write_last(&node_1, [setup.directory(2)]).await;
     stop([node_2, node_1]).await;
     segment.damage(before);
@@ -158,6 +159,7 @@ pub(crate) async fn hosted_group_waits_for_the_only_intact_copy<E: Engine>() {
     count_to(&node_3, 1).await;
     wait_for_agreed_version([&node_1, &node_2, &node_3]).await;
     host_3.shutdown().await;
+    count_to(&node_1, 2).await; // a new term is not part of the last write
     let (sum, [segment]) = write_last(&node_1, [setup.directory(2)]).await;
     host_2.shutdown().await;
     host_1.shutdown().await;
