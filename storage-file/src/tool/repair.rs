@@ -201,7 +201,7 @@ fn accept_torn(path: &Path) -> Result<RepairOutcome, StartError> {
     notes.write(&*directory)?;
     Ok(RepairOutcome::Changed(format!(
         "Done: the vote of node {node} counts again. Start the node as usual.\n\
-         Remove the lost members from the cluster: their disks may have writes that the cluster has now lost."
+         Remove the lost members from the cluster. If one of their disks turns up, keep it offline: it may have the lost writes, which the cluster would overwrite."
     )))
 }
 

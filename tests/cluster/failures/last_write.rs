@@ -187,7 +187,7 @@ async fn stored_lost_tail_of_every_format_still_counts() {
 
     let small = || {
         ClusterSetup::<quorate::Raft>::new("shop", IDS).logs(|path| {
-            let config = FileLogConfig::default().segment_bytes(8 << 10);
+            let config = FileLogConfig::default().segment_bytes(64 << 10);
             FileLog::open_with_config(path, config.files_renumbered(true)).unwrap()
         })
     };

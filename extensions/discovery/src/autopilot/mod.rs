@@ -77,6 +77,11 @@ pub(crate) enum MembershipStep {
     Demote {
         node: NodeId,
     },
+    /// Records the new address of a member.
+    Move {
+        node: NodeId,
+        address: String,
+    },
 }
 
 impl fmt::Display for MembershipStep {
@@ -88,6 +93,7 @@ impl fmt::Display for MembershipStep {
             Self::Remove { dead } => write!(f, "removes node {dead}"),
             Self::Swap { voter, by } => write!(f, "moves the vote of node {voter} to node {by}"),
             Self::Demote { node } => write!(f, "demotes node {node} to a learner"),
+            Self::Move { node, address } => write!(f, "moves node {node} to {address}"),
         }
     }
 }
@@ -209,13 +215,30 @@ impl Autopilot {
         let removals =
             removals.map(|(dead, reason)| (MembershipStep::Remove { dead: dead.node }, reason));
         // In the order of priority. A step that has recently failed is skipped.
-        let mut steps = (self.promotions().into_iter())
+        let mut steps = (self.own_move().into_iter())
+            .chain(self.promotions())
             .chain(replacements)
             .chain(self.handovers())
             .chain(removals)
             .chain(self.demotion())
             .chain(self.zone_swap());
         steps.find(|(step, _)| !self.has_failed(step))
+    }
+
+    /// Returns the step that records the new address of the only voter, as after a recovery. That
+    /// voter decides alone at any address, so its move needs no confirmation.
+    fn own_move(&self) -> Option<(MembershipStep, String)> {
+        let is_alone = !self.policy.follows_moves && self.voters().count() == 1;
+        let voter = self.voters().find(|it| is_alone && it.is_local)?;
+        let alive = || self.machines_of(voter.node).filter(|it| it.is_alive());
+        if voter.address.is_empty() || alive().any(|it| it.address == voter.address) {
+            return None;
+        }
+        let step = MembershipStep::Move {
+            node: voter.node,
+            address: alive().next()?.address.clone(),
+        };
+        Some((step, "the only voter runs there".to_owned()))
     }
 
     /// Returns true if a member has announced that it leaves, and neither the local node nor gossip
@@ -345,6 +368,10 @@ impl Autopilot {
         let JoinRequest {
             machine, address, ..
         } = request;
+        // The machine gets the members' addresses with its node ID.
+        if let Some((step, reason)) = self.own_move() {
+            return self.admit_after(step, reason);
+        }
         let member_at_address = self
             .members
             .iter()
@@ -387,6 +414,10 @@ impl Autopilot {
                 "the machine is new".to_owned(),
             ),
         };
+        self.admit_after(step, reason)
+    }
+
+    fn admit_after(&self, step: MembershipStep, reason: String) -> Admission {
         if self.has_failed(&step) {
             return Admission::Wait(format!(
                 "a membership change failed, and will be retried: the leader {step}"

@@ -285,6 +285,7 @@ impl<S: StateMachine> Task<S> {
     async fn change(&self, step: &MembershipStep) -> Result<(), Error> {
         match step {
             MembershipStep::Add { node, address } => self.node.add_learner(*node, address).await,
+            MembershipStep::Move { node, address } => self.node.set_address(*node, address).await,
             MembershipStep::Promote { node } => self.node.promote(*node).await,
             MembershipStep::Remove { dead } => self.node.remove(*dead).await,
             MembershipStep::Replace { dead, by } => self.reassign(&[*by], &[], &[*dead]).await,

@@ -394,6 +394,13 @@ impl Network {
             | MembershipStep::Swap { by: node, .. } => {
                 members.get_mut(&node.0).unwrap().is_voter = true;
             }
+            MembershipStep::Move { node, address } => {
+                members
+                    .get_mut(&node.0)
+                    .unwrap()
+                    .address
+                    .clone_from(address);
+            }
             MembershipStep::Remove { .. } | MembershipStep::Demote { .. } => {}
         }
         if let MembershipStep::Swap { voter: node, .. } | MembershipStep::Demote { node } = &step {

@@ -62,7 +62,8 @@ pub(super) fn world_with_full_disks() -> World {
         }
         let append = Append(vec![vec![b'a'; 200].into()], 1);
         let outcome = world.on(1, async move |actor| actor.partitions.propose(append).await);
-        if outcome.is_err() {
+        // The logs become full at different times. Until the last does, a write may be in some logs.
+        if outcome.is_err_and(|error| !error.may_have_happened()) {
             return world;
         }
     }

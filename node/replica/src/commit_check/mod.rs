@@ -401,6 +401,7 @@ pub(crate) fn conflict_remedy(node: NodeId) -> String {
         "a member's disk has lost acknowledged writes, and node {node} may hold the only copy of \
          them, so keep a copy of its data directory. To continue with the other \
          members' writes, remove node {node}, empty its data directory and add it again. To \
-         continue with the writes of node {node}, recover a new cluster from its data directory"
+         continue with the writes of node {node}, recover a new cluster from its data directory. \
+         If no majority runs any more, recover from the node whose writes you want"
     )
 }
