@@ -86,10 +86,9 @@ pub fn includes_every_commit(
     let count = |kind| voters.iter().filter(|voter| vote(**voter) == kind).count();
     let (absent, torn) = (count(Vote::Absent), count(Vote::Torn));
     let damaged = torn.min(voters.len().saturating_sub(1) / 2);
-    torn == 0
-        || absent == 0
-        || absent + damaged < commit_quorum
-        || mutated("quorum/torn-vote-counts")
+    let mut is_included = torn == 0 || absent == 0 || absent + damaged < commit_quorum;
+    is_included |= mutated("quorum/torn-vote-counts");
+    is_included
 }
 
 #[cfg(test)]

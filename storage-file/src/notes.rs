@@ -97,7 +97,8 @@ impl Notes {
             logs: stored,
             ..State::default()
         };
-        if has_new_tail && !mutated("file/lost-tail-not-stored") {
+        has_new_tail &= !mutated("file/lost-tail-not-stored");
+        if has_new_tail {
             self.write(directory)?;
         }
         Ok(())

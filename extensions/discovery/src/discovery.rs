@@ -120,10 +120,12 @@ impl DiscoveryConfig {
             .elapsed()
             .map_or(0, |since| since.as_millis() as u64);
         let profile = self.profile();
+        let mut follows_moves = self.follow_moves;
+        follows_moves |= mutated("discovery/moves-always-followed");
         let policy = Policy {
             voters: profile.voters,
             replace_after: self.replace_after,
-            follows_moves: self.follow_moves || mutated("discovery/moves-always-followed"),
+            follows_moves,
         };
         let agent = Agent::new(
             state,

@@ -142,14 +142,9 @@ impl TrackedLog {
     /// Returns how a vote that carries `tail` counts for this member, whose commit index is
     /// `commit`.
     pub fn judge(&self, tail: Option<LostTail>, commit: Index) -> Vote {
-        let is_covered = |tail: LostTail| {
-            tail.is_covered_by(&self.summary, commit) || mutated("quorum/any-tail-covered")
-        };
-        if tail.is_none_or(is_covered) {
-            Vote::Intact
-        } else {
-            Vote::Torn
-        }
+        let mut is_covered = tail.is_none_or(|tail| tail.is_covered_by(&self.summary, commit));
+        is_covered |= mutated("quorum/any-tail-covered");
+        if is_covered { Vote::Intact } else { Vote::Torn }
     }
 
     /// Returns how this member's own vote counts.

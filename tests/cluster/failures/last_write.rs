@@ -101,7 +101,10 @@ async fn damage_node_2<E: Engine>(setup: &ClusterSetup<E, quorate::FileLog>, bef
     node_3.shutdown().await;
     count_to(&node_1, 2).await; // a new term is not part of the last write
     let (sum, [segment]) = write_last(&node_1, [setup.directory(2)]).await;
+    // A clean stop would transfer the leadership.
+    setup.network.isolate(2);
     stop([node_2, node_1]).await;
+    setup.network.heal();
     segment.damage(before);
     sum
 }
@@ -161,8 +164,10 @@ pub(crate) async fn hosted_group_waits_for_the_only_intact_copy<E: Engine>() {
     host_3.shutdown().await;
     count_to(&node_1, 2).await; // a new term is not part of the last write
     let (sum, [segment]) = write_last(&node_1, [setup.directory(2)]).await;
+    setup.network.isolate(2);
     host_2.shutdown().await;
     host_1.shutdown().await;
+    setup.network.heal();
     segment.damage(IN_HEADER);
 
     let [(host_2, node_2), (host_3, node_3)] = [2, 3].map(start);

@@ -65,11 +65,16 @@ async fn with_jobs<E: Engine>() -> [Node<Queue>; 3] {
     nodes
 }
 
-/// Proposes `command` until the node stops. Returns the index of the first command, and checks
-/// that all nodes stop with a cause that contains `expected(index)`.
+/// Proposes `command` until the node stops. Checks that all nodes stop with a cause that contains
+/// `expected(index)`, for the index of the first command.
 async fn assert_all_stop<E: Engine>(command: Command, expected: impl Fn(Index) -> String) {
     let nodes = with_jobs::<E>().await;
-    let (index, _) = nodes[0].propose_indexed(command).await.unwrap();
+    // The node may stop before it responds.
+    let index = match nodes[0].propose_indexed(command).await {
+        Ok((index, _)) => Some(index),
+        Err(error) if error.may_have_happened() => None,
+        Err(error) => panic!("{error}"),
+    };
     // The last node restores its snapshot again at its eighth command.
     for _ in 0..10 {
         if matches!(command, Command::Count) && nodes[0].propose(command).await.is_err() {
@@ -78,7 +83,9 @@ async fn assert_all_stop<E: Engine>(command: Command, expected: impl Fn(Index) -
     }
     for node in &nodes {
         let cause = stop_cause(node).await;
-        assert!(cause.contains(&expected(index)), "{cause}");
+        let (first, last) = index.map_or((Index(1), node.status().last), |index| (index, index));
+        let is_named = (first.0..=last.0).any(|index| cause.contains(&expected(Index(index))));
+        assert!(is_named, "{cause}");
     }
 }
 

@@ -283,7 +283,9 @@ impl Apply {
         let retention = &mut self.retention;
         // Freeing space has priority, before the log has to use the disk's reserve.
         let mut lacks_space = self.history.lacks_space(log);
-        lacks_space &= log.disk_space.is_full() || !mutated("node/log-retained-on-low-disk");
+        if mutated("node/log-retained-on-low-disk") {
+            lacks_space = log.disk_space.is_full();
+        }
         let needed = if lacks_space {
             NO_INDEX
         } else {

@@ -62,7 +62,9 @@ struct Lagging {
 impl Lagging {
     /// Returns whether the member's claim holds.
     fn has_claim(&self, now: Time) -> bool {
-        self.until > now || mutated("node/log-retained-without-progress")
+        let mut has_claim = self.until > now;
+        has_claim |= mutated("node/log-retained-without-progress");
+        has_claim
     }
 
     /// Renews the claim until `until`, if the entries up to `stored` are progress.

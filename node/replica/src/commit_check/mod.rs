@@ -322,7 +322,9 @@ impl<M: Message> CommitChecks<M> {
     fn decide(&mut self, members: &Membership, cx: &mut Context) -> Option<Box<Conflict>> {
         let mut conflict = self.conflict.take()?;
         let confirms = |node| conflict.confirmed_by.contains(&node) && !self.differs(node);
-        if members.quorum_holds(confirms) && !mutated("node/conflict-stops-the-majority") {
+        let mut is_confirmed = members.quorum_holds(confirms);
+        is_confirmed &= !mutated("node/conflict-stops-the-majority");
+        if is_confirmed {
             return None;
         }
         if cx.now >= conflict.stop_at || !members.quorum_holds(|node| !self.differs(node)) {

@@ -153,7 +153,8 @@ impl<M> Peer<M> {
         };
         let last = upto.min(log.durable_commit());
         // After a crash, this node may hold entries that it does not know to be committed yet.
-        let is_partial = last < upto && !mutated("node/checksums-sent-only-once");
+        let mut is_partial = last < upto;
+        is_partial &= !mutated("node/checksums-sent-only-once");
         self.query = is_partial.then_some(Query { upto, due_at: upto });
         self.responding = Some(upto);
         let first = Index(last.next().0.saturating_sub(ENTRIES_MAX.into()));

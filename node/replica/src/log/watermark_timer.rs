@@ -40,10 +40,9 @@ impl WatermarkTimer {
     #[inline]
     pub(crate) fn poll<M>(&mut self, log: &LogState<M>, snapshot: Index, cx: &Context) -> bool {
         let commit = log.commit();
-        if commit <= log.watermark().max(snapshot)
-            || log.disk_space.is_full()
-            || mutated("node/idle-watermark-not-written")
-        {
+        let mut is_idle = commit <= log.watermark().max(snapshot) || log.disk_space.is_full();
+        is_idle |= mutated("node/idle-watermark-not-written");
+        if is_idle {
             *self = Self::default();
             return false;
         }

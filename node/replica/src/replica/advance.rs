@@ -346,8 +346,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             retention.record_matched(peer.peer, peer.matched);
         }
         let has_room = |member| {
-            !self.succession.has_reported_full_disk(member)
-                || mutated("node/log-retained-without-progress")
+            let mut has_room = !self.succession.has_reported_full_disk(member);
+            has_room |= mutated("node/log-retained-without-progress");
+            has_room
         };
         let by_entries = retention.lowest_needed(now, has_room);
         let is_served = |member| has_room(member) && !retention.is_stalled(now, member);

@@ -74,7 +74,10 @@ impl Writer {
     /// for a torn write. A node may lose its last entries, but never a vote. On a full disk the
     /// batch may be omitted.
     pub(super) fn confirm_sync(&mut self) -> Result<(), StorageError> {
-        if !mutated("file/vote-not-confirmed") && self.ensure_space(EMPTY_BATCH_BYTES)? {
+        if mutated("file/vote-not-confirmed") {
+            return Ok(());
+        }
+        if self.ensure_space(EMPTY_BATCH_BYTES)? {
             self.stage_internal_batch(&[], 0, false);
             self.sync()?;
         }
