@@ -204,7 +204,7 @@ async fn stored_lost_tail_of_every_format_still_counts() {
     for id in ["1", "2", "3"] {
         copy_directory(&written.directory(id), &current.join(id));
     }
-    let stored = quorate_tests::root().join("tests/cluster/failures/data/3fbedd43");
+    let stored = quorate_tests::root().join("tests/cluster/failures/data/0d0e1cac");
     for data in [current, stored] {
         let setup = small();
         for id in ["1", "2", "3"] {
