@@ -60,6 +60,7 @@ fn catalogue_matches_code() {
     let mut in_code = BTreeSet::new();
     for directory in [
         "consensus-api",
+        "extensions/discovery",
         "support/engine",
         "support/net",
         "raft",
