@@ -4,7 +4,7 @@
 use std::num::NonZero;
 
 use bytes::Bytes;
-use quorate_consensus_api::{Generation, Index, Message as _, NodeId, StoreId};
+use quorate_consensus_api::{Generation, Index, LostTail, Message as _, NodeId, StoreId};
 use quorate_engine::ReadRound;
 use quorate_paxos::{self as multi, register, single};
 use quorate_testkit::protocol::properties::messages::{
@@ -17,6 +17,12 @@ const fn ballot(round: u64) -> Generation {
         node: NodeId(0x0102_0304_0506_0708),
     }
 }
+
+const TAIL: LostTail = LostTail {
+    first: Index(0xaa),
+    last: Index(0xbb),
+    generation: ballot(5),
+};
 
 fn quorums() -> multi::Quorums {
     multi::Quorums {
@@ -86,6 +92,14 @@ fn multi_paxos_messages() -> Vec<multi::Message> {
             first,
             last,
         },
+        Body::TornPromise {
+            from: first,
+            upto: Index(0x66),
+            accepted: ballot(2),
+            commit,
+            last,
+            tail: TAIL,
+        },
     ]
     .map(|body| multi::Message {
         ballot: ballot(1),
@@ -132,6 +146,18 @@ fn leaderless_messages() -> Vec<single::Message> {
         Body::Status { commit },
         Body::Ask { from: slot },
         Body::Learn { commit },
+        Body::TornPromise {
+            slot,
+            accepted: ballot(2),
+            last,
+            tail: TAIL,
+        },
+        Body::TornPolled {
+            round,
+            last,
+            commit,
+            tail: TAIL,
+        },
     ]
     .map(|body| single::Message {
         ballot: ballot(1),
@@ -183,7 +209,7 @@ fn register_messages() -> Vec<register::Message> {
     .to_vec()
 }
 
-const GOLDEN_OF_MULTI_PAXOS: [&str; 14] = [
+const GOLDEN_OF_MULTI_PAXOS: [&str; 15] = [
     "01 0100000000000000 0807060504030201 3300000000000000 7700000000000000 88009900",
     "02 0100000000000000 0807060504030201 0133000000000000 0002000000000000 0008070605040302 01",
     "03 0100000000000000 0807060504030201 1100000000000000 0400000000000000 0807060504030201
@@ -205,6 +231,9 @@ const GOLDEN_OF_MULTI_PAXOS: [&str; 14] = [
     "0d 0100000000000000 0807060504030201",
     "0e 0100000000000000 0807060504030201 3300000000000000 5500000000000000 4400000000000000
      7700000000000000 88009900 1100000000000000 2200000000000000",
+    "0f 0100000000000000 0807060504030201 1100000000000000 6600000000000000 0200000000000000
+     0807060504030201 3300000000000000 2200000000000000
+     aa00000000000000 bb00000000000000 0500000000000000 0807060504030201",
 ];
 
 #[test]
@@ -213,7 +242,7 @@ fn multi_paxos_messages_match_golden_bytes() {
     assert_strict_decoding(&multi_paxos_messages());
 }
 
-const GOLDEN_OF_PAXOS: [&str; 13] = [
+const GOLDEN_OF_PAXOS: [&str; 15] = [
     "01 0100000000000000 0807060504030201 88009900 1100000000000000",
     "02 0100000000000000 0807060504030201 88009900 1100000000000000 0200000000000000 0807060504030201
      2200000000000000",
@@ -228,6 +257,10 @@ const GOLDEN_OF_PAXOS: [&str; 13] = [
     "0b 0100000000000000 0807060504030201 88009900 3300000000000000",
     "0c 0100000000000000 0807060504030201 88009900 1100000000000000",
     "0d 0100000000000000 0807060504030201 88009900 3300000000000000",
+    "0e 0100000000000000 0807060504030201 88009900 1100000000000000 0200000000000000 0807060504030201
+     2200000000000000 aa00000000000000 bb00000000000000 0500000000000000 0807060504030201",
+    "0f 0100000000000000 0807060504030201 88009900 4400000000000000 2200000000000000 3300000000000000
+     aa00000000000000 bb00000000000000 0500000000000000 0807060504030201",
 ];
 
 #[test]

@@ -1,6 +1,6 @@
 //! Golden tests of the encoding of Raft messages.
 
-use quorate_consensus_api::{Generation, Index, NodeId};
+use quorate_consensus_api::{Generation, Index, LostTail, NodeId};
 use quorate_engine::ReadRound;
 use quorate_raft::{Body, Candidacy, Message, Term};
 use quorate_testkit::protocol::properties::messages::{
@@ -49,6 +49,14 @@ fn one_of_each() -> Vec<Message> {
             commit_generation,
         },
         Body::TimeoutNow,
+        Body::TornVote {
+            pre: true,
+            tail: LostTail {
+                first: Index(5),
+                last: index,
+                generation: commit_generation,
+            },
+        },
     ]
     .map(|body| Message {
         term: Term(u64::MAX - 1),
@@ -58,7 +66,7 @@ fn one_of_each() -> Vec<Message> {
 }
 
 /// The expected encodings in hexadecimal: the tag, the term, and the fields in order.
-const GOLDEN: [&str; 9] = [
+const GOLDEN: [&str; 10] = [
     "01 feffffffffffffff 0300000000000100 0009000000000000 00",
     "02 feffffffffffffff 0001",
     "03 feffffffffffffff 0000000000010000 0300000000000000 0000000000000010 0500000000000000
@@ -69,6 +77,7 @@ const GOLDEN: [&str; 9] = [
     "07 feffffffffffffff 0700000000000000 03",
     "08 feffffffffffffff 0000000000010000 0300000000000000 0000000000000010",
     "09 feffffffffffffff",
+    "0a feffffffffffffff 01 0500000000000000 0000000000010000 0300000000000000 0000000000000010",
 ];
 
 #[test]

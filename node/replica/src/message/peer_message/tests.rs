@@ -123,7 +123,7 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         .collect()
 }
 
-fn decode_messages() -> [(PeerMessage<TestMessage>, &'static str); 2] {
+fn decode_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
     let id = ProbeId {
         incarnation: Incarnation(8),
         number: 3,
@@ -137,6 +137,7 @@ fn decode_messages() -> [(PeerMessage<TestMessage>, &'static str); 2] {
             PeerMessage::DecodeAnswer(id),
             "1e 0800000000000000 0300000000000000",
         ),
+        (PeerMessage::Outcomes, "1f"),
     ]
 }
 
