@@ -95,6 +95,9 @@ pub struct Verdict {
     /// True if the log ends with a torn batch, which the next start will truncate. If the batch was
     /// acknowledged, the node gets its entries from the other members.
     pub is_torn: bool,
+    /// True if an earlier start has cut a torn write, and the node has not caught up since. Its vote
+    /// then counts only where that write cannot matter.
+    pub has_lost_tail: bool,
     /// Number of segments read.
     pub segments: usize,
     /// Number of live entries in all groups.
@@ -312,6 +315,7 @@ impl Inspection {
             outline: recovery.logs.first.summary.clone(),
             warnings,
             is_torn: recovery.last.is_torn,
+            has_lost_tail: crate::notes::has_lost_tail(directory, owner.store)?,
             segments: recovery.segments.len(),
             entries,
             stops: self.stops(&recovery.logs, owner.store),

@@ -66,18 +66,7 @@ impl Notes {
         logs: &Logs,
         lost: &LostEntries,
     ) -> Result<(), StorageError> {
-        let path = directory.path();
-        let names = directory.list();
-        let names = names.map_err(StorageError::io("cannot list", path))?;
-        let stored = if names.iter().any(|name| name == FILE) {
-            let file = directory.open(FILE);
-            let file = file.map_err(StorageError::io("cannot open", path.join(FILE)))?;
-            // A sector that cannot be read counts as damage.
-            let bytes = read(&*file).ok();
-            bytes.and_then(|bytes| decode(&bytes, store).ok())
-        } else {
-            Some(BTreeMap::new())
-        };
+        let stored = load(directory, store)?;
         // A damaged file may have recorded a lost tail.
         let lost = stored.as_ref().map_or(&LostEntries::Unknown, |_| lost);
         let mut stored = stored.unwrap_or_default();
@@ -179,6 +168,31 @@ impl Notes {
             lock(&self.0).is_changed = true;
         }
     }
+}
+
+/// Returns whether a log in `directory` has a lost tail that no operator has accepted.
+#[cfg(feature = "tool")]
+pub(crate) fn has_lost_tail(directory: &dyn Folder, store: StoreId) -> Result<bool, StorageError> {
+    let is_open = |notes: &LogNotes| notes.lost_tail.is_some() && !notes.is_tail_accepted;
+    Ok(load(directory, store)?.is_none_or(|logs| logs.values().any(is_open)))
+}
+
+/// Reads the notes of `store`. Returns `None` if the file is damaged.
+fn load(
+    directory: &dyn Folder,
+    store: StoreId,
+) -> Result<Option<BTreeMap<LogId, LogNotes>>, StorageError> {
+    let path = directory.path();
+    let names = directory.list();
+    let names = names.map_err(StorageError::io("cannot list", path))?;
+    if !names.iter().any(|name| name == FILE) {
+        return Ok(Some(BTreeMap::new()));
+    }
+    let file = directory.open(FILE);
+    let file = file.map_err(StorageError::io("cannot open", path.join(FILE)))?;
+    // A sector that cannot be read counts as damage.
+    let bytes = read(&*file).ok();
+    Ok(bytes.and_then(|bytes| decode(&bytes, store).ok()))
 }
 
 fn read(file: &dyn File) -> io::Result<Vec<u8>> {

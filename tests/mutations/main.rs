@@ -11,9 +11,9 @@
 mod alone;
 mod catalogue;
 mod degraded;
+mod disks;
 mod hosted;
 mod incarnations;
-mod last_write;
 #[cfg(feature = "file")]
 mod older_copy;
 mod services;

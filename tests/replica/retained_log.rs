@@ -90,6 +90,7 @@ pub(crate) fn crash_before_log_records_own_snapshot_keeps_log<E: Engine>() {
         let last = trio.replica(id).applied_index();
         let before = trio.disk(id).entries(last).count();
         assert!(before >= 4, "{}: node {id}", E::NAME);
+        trio.replica_mut(id).store_at_snapshot = None;
         trio.replica_mut(id).take_snapshot(0);
         trio.round_until(Duration::ZERO, |trio| {
             trio.replica(id).store_at_snapshot.is_some()

@@ -125,6 +125,18 @@ fn sample<E: Engine>() {
     );
 }
 
+fn rollbacks_of_whole_disks_are_found<E: Engine>() {
+    let marks = ["whole disks rolled back", "committed entries replaced"];
+    let mut hits = [0; 2];
+    for plan in (0..24).map(Plan::rolling_back) {
+        let report = finish::<E>(Run::of(plan).rolling_back(), &plan, "");
+        for (hits, mark) in hits.iter_mut().zip(marks) {
+            *hits += report.counts.get(mark).unwrap_or(&0);
+        }
+    }
+    assert!(!hits.contains(&0), "{marks:?}: {hits:?}");
+}
+
 fn same_seed_gives_same_trace<E: Engine>() {
     for seed in 0..10 {
         let one = in_model::<E>(&plan(seed, 2000));

@@ -20,6 +20,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
         return json!({
             "clean": true, // a damaged log yields an error instead
             "unfinished_batch": found.is_torn,
+            "lost_tail": found.has_lost_tail,
             "copied": found.copied.is_some(),
             "store": store.to_string(),
             "segments": found.segments,
@@ -57,6 +58,11 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
     }));
     if found.is_torn {
         text.push_str("\nits last write is torn or damaged, and is not part of the log");
+    }
+    if found.has_lost_tail {
+        text.push_str(
+            "\nits node has cut a torn write, and has not caught up since, so the cluster may wait for other voters",
+        );
     }
     for warning in &found.warnings {
         text.push_str("\nthe next start will report: ");

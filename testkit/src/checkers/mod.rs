@@ -66,17 +66,19 @@ pub const CHECKERS: [&str; 21] = [
     transfers::NAME,
 ];
 
-/// The enabled checkers: all of them, or a single checker by name.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct Enabled(Option<&'static str>);
+/// The enabled checkers.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum Enabled {
+    #[default]
+    All,
+    /// The checker with this name.
+    Only(&'static str),
+    None,
+}
 
 impl Enabled {
-    pub(crate) const fn only(checker: &'static str) -> Self {
-        Self(Some(checker))
-    }
-
-    fn has(self, checker: &str) -> bool {
-        self.0.is_none_or(|only| only == checker)
+    fn has(self, checker: &'static str) -> bool {
+        self == Self::All || self == Self::Only(checker)
     }
 }
 
@@ -184,6 +186,15 @@ impl<E: Engine> Checkers<E> {
             self.chosen.written(&self.initial_members, &members[at])?;
         }
         Ok(())
+    }
+
+    /// Disables all checkers, before a fault that is beyond their assumptions.
+    pub(crate) const fn end(&mut self) {
+        self.enabled = Enabled::None;
+    }
+
+    pub(crate) fn have_ended(&self) -> bool {
+        self.enabled == Enabled::None
     }
 
     pub(crate) fn crashed(&mut self, at: MemberPosition) {

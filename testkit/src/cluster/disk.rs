@@ -25,6 +25,8 @@ use crate::kernel::image::Image;
 pub struct Disk {
     writes: Writes,
     snapshot: Option<(SnapshotMark, Bytes)>,
+    /// The index of the last snapshot that the node has taken itself.
+    pub(crate) own_snapshot: Index,
     /// Lazy operations, which are written together with the next batch that needs a sync.
     deferred: Batch,
     /// The batches that a crash interrupted. Any prefix of them may have reached the medium.
@@ -50,6 +52,15 @@ pub struct Disk {
     pub(crate) is_substitute: bool,
     /// Whether the node of a substitute disk has become a voter again.
     pub(crate) votes_again: bool,
+}
+
+/// The durable contents of a whole model disk at one moment.
+#[derive(Debug)]
+pub(crate) struct DiskImage {
+    log: Image,
+    snapshot: Option<(SnapshotMark, Bytes)>,
+    lost_tail: Option<LostTail>,
+    peer_states: Bytes,
 }
 
 /// The reason why a node failed to start.
@@ -239,6 +250,33 @@ impl Disk {
             }
             (None, _) => {}
         }
+    }
+
+    /// Returns an image of a model, or `None` for a disk on a medium.
+    pub(crate) fn take_image(&self) -> Option<DiskImage> {
+        self.backing.is_none().then(|| DiskImage {
+            log: self.writes.durable.clone(),
+            snapshot: self.snapshot.clone(),
+            lost_tail: self.lost_tail,
+            peer_states: self.peer_states.clone(),
+        })
+    }
+
+    /// Rolls the disk of a node that is down back to `image`.
+    pub(crate) fn restore_image(&mut self, image: DiskImage) {
+        self.writes.durable = image.log;
+        self.snapshot = image.snapshot;
+        self.lost_tail = image.lost_tail;
+        self.peer_states = image.peer_states;
+        self.own_snapshot = Index::ZERO;
+    }
+
+    /// Returns whether the node has taken the newest snapshot itself, and the log records only an
+    /// earlier snapshot.
+    pub(crate) fn has_unrecorded_snapshot(&self) -> bool {
+        let recorded = self.outline().snapshot.as_ref().map(|mark| mark.index);
+        let newest = self.snapshot.as_ref().map(|(mark, _)| mark.index);
+        newest == Some(self.own_snapshot) && recorded.is_some_and(|it| it < self.own_snapshot)
     }
 
     /// Closes the log, as at a clean shutdown.

@@ -15,7 +15,7 @@ mod sessions;
 
 pub use admin_requests::{AdminRequestRecord, AdminRequests};
 pub use disk::Disk;
-pub(crate) use disk::StartFailure;
+pub(crate) use disk::{DiskImage, StartFailure};
 pub use history::{History, Kind as OperationKind, Operation, Result as OperationResult};
 pub(crate) use limits::Limits;
 pub use machine::{KEYS, Ledger};

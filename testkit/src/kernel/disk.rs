@@ -74,7 +74,7 @@ impl DiskLatency {
 }
 
 /// The size of a disk in bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct DiskSize(pub(crate) u64);
 
 impl DiskSize {

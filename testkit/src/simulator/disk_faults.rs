@@ -10,6 +10,7 @@ use quorate_node::AdminRequest;
 use super::run::Checked;
 use super::{SimEvent, Simulation, position};
 use crate::Random;
+use crate::checkers::require;
 use crate::cluster::{DiskFault, MemberPosition};
 
 /// The longest downtime after damage to a last write, in milliseconds. It leaves some nodes the time
@@ -110,6 +111,26 @@ impl<E: Engine> Simulation<E> {
                 }
             }
         }
+    }
+
+    /// Checks that a start keeps the log behind a snapshot that the node took just before its crash.
+    pub(super) fn check_retained_log(&mut self, at: MemberPosition) -> Checked {
+        let member = &self.members[at];
+        // A full disk of a degraded run gives up that log.
+        let applies = member.disk.has_unrecorded_snapshot() && self.degraded_until.is_none();
+        let Some(running) = member.running.as_ref().filter(|_| applies) else {
+            return Ok(());
+        };
+        let before = member.disk.outline().compacted;
+        let after = running.replica.compacted_index();
+        require(after == before, "a crash drops no retained log", || {
+            format!(
+                "node {} has compacted up to {after}, not {before}",
+                member.id
+            )
+        })?;
+        self.count("starts before the log recorded a snapshot");
+        Ok(())
     }
 
     /// Shuts a node down cleanly, and corrupts its disk before the restart.

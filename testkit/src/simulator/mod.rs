@@ -27,6 +27,7 @@ mod nemesis;
 mod nodes;
 mod placement;
 mod retirements;
+mod rollbacks;
 mod run;
 mod sessions;
 mod shrink;
@@ -131,6 +132,8 @@ pub struct Simulation<E: Engine> {
     last_move: Generation,
     /// The end of the fault phase of a degraded run. `None` in any other run.
     degraded_until: Option<Time>,
+    /// The images of the disks, in a run that ends with a rollback.
+    images: Option<rollbacks::Images>,
     rngs: RandomStreams,
     journal: Journal,
     /// The node that handles the current event. A violation is recorded on this node.
@@ -326,6 +329,7 @@ impl<E: Engine> Simulation<E> {
             committed: Index::ZERO,
             last_move: Generation::ZERO,
             degraded_until: None,
+            images: None,
             rngs: RandomStreams::new(&random),
             journal: Journal::default(),
             report: Report::default(),

@@ -401,6 +401,7 @@ impl<E: Engine> Simulation<E> {
                 .record_status(self.queue.now(), node, running.status);
         }
         self.checkers.restarted(&self.members[at], at)?;
+        self.check_retained_log(at)?;
         self.start_workload(at);
         self.advance_replica(at)
     }

@@ -102,6 +102,7 @@ impl<E: Engine> Simulation<E> {
                     self.disk_failed(at, &error);
                     return Ok(());
                 }
+                member.disk.own_snapshot = mark.index;
                 self.journal.snapshot(now, node, mark.index, "taken");
                 let is_early = running.replica.is_snapshot_early();
                 running.replica.snapshot_taken(local, Ok(mark));

@@ -44,6 +44,7 @@ pub struct Run {
     watch: Enabled,
     workload: Option<Box<dyn Workload>>,
     is_degraded: bool,
+    rolls_back: bool,
     lines_max: usize,
     /// The last lines of the run's log. Filled by [`go`](Self::go) if [`logging`](Self::logging)
     /// was called.
@@ -65,6 +66,7 @@ impl Run {
             watch,
             workload,
             is_degraded: false,
+            rolls_back: false,
             lines_max: 0,
             journal: Vec::new(),
             recorded: None,
@@ -100,10 +102,22 @@ impl Run {
         self
     }
 
+    /// Ends the run with a rollback of whole disks to images from the fault phase. One disk is rolled
+    /// back, and its node must stop. In a plan without snapshots all other disks are, and the node with
+    /// the replaced entries must stop.
+    ///
+    /// The rollback needs three or more model disks. It is left out if the run has changed its
+    /// members or lost a disk. A [`Workload`] is not supported.
+    #[must_use]
+    pub const fn rolling_back(mut self) -> Self {
+        self.rolls_back = true;
+        self
+    }
+
     /// Enables only the checker with this name, one of [`CHECKERS`](crate::checkers::CHECKERS).
     #[must_use]
     pub const fn watched_by(mut self, checker: &'static str) -> Self {
-        self.watch = Enabled::only(checker);
+        self.watch = Enabled::Only(checker);
         self
     }
 
@@ -154,6 +168,9 @@ impl Run {
         if self.is_degraded {
             simulation.schedule_episode();
         }
+        if self.rolls_back {
+            simulation.schedule_images();
+        }
         // Engines assert their invariants, so a panic counts as a violation.
         let caught_result = catch_unwind(AssertUnwindSafe(|| simulation.run_phases()));
         let ended = caught_result.unwrap_or_else(|panic| {
@@ -203,6 +220,7 @@ impl<E: Engine> Simulation<E> {
         let end = self.degraded_until.unwrap_or(Time::MAX);
         while self.report.steps < self.plan.steps && self.queue.now() < end {
             self.step()?;
+            self.take_images_if_due();
         }
         self.start_recovery()?;
         let requests_until = self.queue.now() + RECOVERY_REQUEST_TIME;
@@ -223,10 +241,11 @@ impl<E: Engine> Simulation<E> {
             self.step()?;
             self.check_leader()?;
         }
-        self.outstanding().map_or_else(|| self.check_end(), Err)
+        self.outstanding().map_or_else(|| self.check_end(), Err)?;
+        self.check_rollback()
     }
 
-    fn step(&mut self) -> Checked {
+    pub(super) fn step(&mut self) -> Checked {
         let Some((_, event)) = self.queue.pop() else {
             let what = "the queue is empty".to_owned();
             return Err(Violation {

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use quorate::engine::Engine;
 use quorate::health::ProblemKind;
 use quorate::{Node, NodeId};
+use quorate_storage_file::inspect::Inspection;
 use quorate_storage_file::tool::{Action, Repair};
 use quorate_tests::nodes::wait_for_agreed_version;
 use quorate_tests::sum::{Sum, count_to, read_sum};
@@ -114,6 +115,8 @@ pub(crate) async fn cluster_waits_for_the_only_intact_copy<E: Engine>() {
     let sum = damage_node_2(&setup, 0).await;
     // The second start finds a log whose end is intact.
     setup.start_node(2, Sum(0)).shutdown().await;
+    let verdict = Inspection::open(setup.directory(2)).unwrap().verify(|_| ());
+    assert!(verdict.unwrap().has_lost_tail);
     let [node_2, node_3] = [2, 3].map(|id| setup.start_node(id, Sum(0)));
     assert!(node_3.read(|sum| sum.0).await.is_err());
     wait_until_node_1_is_missed(&node_2).await;

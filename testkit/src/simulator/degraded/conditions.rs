@@ -1,5 +1,6 @@
 //! [`Conditions`]: checks that a lasting condition is a health problem of the member that has its
-//! cause, and of no other member. Also checks that the retries of a refused export back off.
+//! cause, and of no other member. Also checks that the retries of a refused export back off, and
+//! that a member with a full disk makes no other member retain its log.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +12,15 @@ use quorate_node::low_level::ApplyWork;
 use super::Episode;
 use crate::checkers::require;
 use crate::cluster::{Member, MemberPosition, Running};
+use crate::kernel::disk::DiskSize;
 use crate::simulator::Simulation;
 use crate::simulator::run::Checked;
 
 /// Number of snapshot intervals by which the log grows before a stalled snapshot must be reported.
 const STALLED_INTERVALS: u64 = 4;
+
+/// Number of snapshot intervals that a log may hold behind its snapshot, besides `keep_bytes`.
+const HISTORY_INTERVALS: u64 = 2;
 
 /// The start of the work that has not ended, for each member that has such work.
 #[derive(Default, Debug)]
@@ -83,6 +88,7 @@ impl<E: Engine> Simulation<E> {
             episode.conditions.observe(now, at, member);
             check_backoff(member)?;
         }
+        self.check_retention(episode)?;
         let at = episode.random.below(self.members.len() as u64) as usize;
         let may_report =
             episode.victims.contains(&at) || !episode.has_healthy_majority(self.members.len());
@@ -114,6 +120,31 @@ impl<E: Engine> Simulation<E> {
                 self.count(mark);
             }
         }
+        Ok(())
+    }
+
+    /// Checks that the healthy members retain no more than usual, once the victims have no room at all.
+    fn check_retention(&mut self, episode: &Episode) -> Checked {
+        let is_full = |at: &usize| self.members[*at].limits.disk_size == Some(DiskSize(0));
+        let is_due = self.queue.now().since(episode.degraded_at) > episode.bound.adaptation;
+        if !is_due || episode.victims.is_empty() || !episode.victims.iter().all(is_full) {
+            return Ok(());
+        }
+        let healthy = self.members.iter().enumerate();
+        for (_, member) in healthy.filter(|(at, _)| !episode.victims.contains(at)) {
+            let snapshot = member.disk.outline().snapshot_index();
+            let entries = member.disk.image().entries().range(..=snapshot).rev();
+            // The history of changes reaches back to an older snapshot.
+            let usual = HISTORY_INTERVALS * member.config.snapshot_every_entries;
+            let beyond = entries.skip(usual as usize);
+            let bytes: usize = beyond.map(|(_, entry)| entry.record_len()).sum();
+            require(
+                bytes as u64 <= 2 * member.config.keep_bytes,
+                "no log is retained for a full member",
+                || format!("node {} retains another {bytes} bytes", member.id),
+            )?;
+        }
+        self.count("logs compacted beside a full member");
         Ok(())
     }
 
