@@ -238,4 +238,5 @@ quorate_tests::on_every_engine! { quorate_tests::each:
     #[ignore = "takes long"] node_after_long_downtime_restores_snapshot,
     #[ignore = "takes long"] corruption_after_clean_shutdown_is_refused,
     #[ignore = "takes long"] healthy_cluster_has_no_unknown_outcome,
+    rollbacks_of_whole_disks_are_found,
 }
