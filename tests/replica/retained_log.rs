@@ -87,6 +87,10 @@ pub(crate) fn crash_before_log_records_own_snapshot_keeps_log<E: Engine>() {
         trio.decide(id, 10 + id as u8);
     }
     for id in 1..=3 {
+        // No time passes, so the log does not record the commit of this entry by itself.
+        let command = 30 + id as u8;
+        trio.propose(id, command);
+        trio.round_until(Duration::ZERO, |trio| trio.applied(id).contains(&command));
         let last = trio.replica(id).applied_index();
         let before = trio.disk(id).entries(last).count();
         assert!(before >= 4, "{}: node {id}", E::NAME);
