@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, Uri};
 use axum::{Json, Router, routing::get};
 use clap::{Parser, Subcommand};
 use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
@@ -116,6 +116,12 @@ enum Command {
 /// The ID and the URL of each member.
 type Members = Vec<(u64, String)>;
 
+/// Returns the host names in the URLs of `members`.
+fn hosts(members: &Members) -> Vec<String> {
+    let host = |url: &str| Some(url.parse::<Uri>().ok()?.host()?.to_owned());
+    members.iter().filter_map(|(_, url)| host(url)).collect()
+}
+
 async fn serve(
     id: u64,
     listen: &str,
@@ -160,7 +166,14 @@ async fn serve(
         }
     };
     // No route reads a body, and the library limits the connections that are upgraded.
-    http_port::serve(listener, routes, http_port::connections_max(0), stop).await;
+    http_port::serve(
+        listener,
+        routes,
+        hosts(&peers),
+        http_port::connections_max(0),
+        stop,
+    )
+    .await;
     let failed = node.status().stopped;
     node.shutdown().await;
     failed.map_or(Ok(()), |cause| Err(cause.into()))

@@ -74,13 +74,17 @@ pub(crate) async fn post(url: &Uri, delivery: Delivery<String>) -> Result<(), Di
 }
 
 /// Serves the change feed. Never returns.
-pub(crate) async fn serve_feed(listener: TcpListener, node: Node<OnDisk<Sqlite>>) {
+pub(crate) async fn serve_feed(
+    listener: TcpListener,
+    hosts: Vec<String>,
+    node: Node<OnDisk<Sqlite>>,
+) {
     let routes = Router::new()
         .route("/changes/{from}", get(page))
         .with_state(node);
     // A page is in memory as JSON values, which are larger than their text, and as text.
     let connections_max = http_port::connections_max(4 * PAGE_BYTES_MAX);
-    http_port::serve(listener, routes, connections_max, pending()).await;
+    http_port::serve(listener, routes, hosts, connections_max, pending()).await;
 }
 
 /// Responds with the committed transactions at `from` or later, and with the position and the

@@ -28,6 +28,9 @@ struct Flags {
     /// The address for the change feed, which has no authentication
     #[arg(long, value_name = "ADDR", value_parser = address::listen)]
     feed: Option<String>,
+    /// The host names under which the feed may be requested, besides IP addresses and localhost
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "feed")]
+    feed_host: Vec<String>,
 }
 
 #[derive(Args)]
@@ -74,7 +77,7 @@ async fn serve_feed(
     {
         let listener = TcpListener::bind(&address).await;
         let listener = listener.map_err(|error| format!("--feed {address}: {error}"))?;
-        http::serve_feed(listener, node).await;
+        http::serve_feed(listener, flags.feed_host, node).await;
     }
     Ok(())
 }

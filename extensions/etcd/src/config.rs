@@ -36,12 +36,15 @@ options! {
         memory_bytes: Option<u64> = [None] in [1 MiB ..],
         /// Whether client ports serve the JSON gateway under `/v3/`.
         grpc_gateway: bool = [true] in [any],
-        /// The origins whose web pages may read the gateway's responses. An empty list, or the
-        /// entry `*`, allows all origins.
+        /// The other origins whose web pages may use the gateway. The entry `*` allows all origins.
         cors_origins: Vec<String> = [Vec::new()] in [any],
-        /// The host names under which the gateway serves requests without TLS. An empty list, or
-        /// the entry `*`, allows all names.
+        /// The host names under which the gateway serves requests without TLS, besides IP addresses
+        /// and `localhost`. The entry `*` allows all names. An empty list allows `own_hosts`, or all
+        /// names while authentication is enabled.
         host_whitelist: Vec<String> = [Vec::new()] in [any],
+        /// The host names in the member's client URLs. They count only if `host_whitelist` is
+        /// empty.
+        own_hosts: Vec<String> = [Vec::new()] in [any],
     }
 }
 

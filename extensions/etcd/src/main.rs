@@ -17,6 +17,7 @@ mod run;
 mod self_signed;
 mod wal_directory;
 
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::sync::mpsc;
@@ -59,12 +60,10 @@ fn parse_and_run() -> Result<(), Explanation> {
     {
         return replay::list(std::env::args_os().skip(1));
     }
-    let environment = std::env::vars_os().filter_map(|(name, value)| {
-        Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's variables are UTF-8
-    });
-    let arguments = std::env::args_os()
-        .skip(1)
-        .map(|word| word.to_string_lossy().into_owned());
+    // A value that is not UTF-8 must fail as a wrong value does, and not count as unset.
+    let text = |word: OsString| word.to_string_lossy().into_owned();
+    let environment = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    let arguments = std::env::args_os().skip(1).map(text);
     let (restore_flags, arguments) = RestoreFlags::extract(arguments)?;
     let (flags, mut members) = match Action::read(arguments, environment)? {
         // A broken pipe, as with `head`, is not an error.

@@ -26,8 +26,8 @@
 //! unauthenticated clients learn only whether the node is healthy and ready, without the causes.
 //! [`PageTls`] encrypts the connections.
 //!
-//! Other sites cannot read the page through a visitor's browser. Cross-origin reads are not
-//! allowed. To prevent DNS rebinding, a request must name an IP address, `localhost` or a name in
+//! Other sites cannot read the page through a visitor's browser. Cross-origin requests are
+//! refused. To prevent DNS rebinding, a request must name an IP address, `localhost` or a name in
 //! [`StatusPageConfig::hosts`].
 
 mod config;
@@ -62,7 +62,6 @@ pub use server::StatusPage;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::password::parse_authorization;
-    pub use crate::respond::has_allowed_host;
 }
 
 /// Runs the examples of the README as doctests.

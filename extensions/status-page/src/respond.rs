@@ -1,13 +1,14 @@
 //! [`Responder`]: routes and handles HTTP requests.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode, Version};
+use hyper::{Method, Request, Response, StatusCode};
+use quorate_net::http::{Hosts, SiteRefusal, SiteRule};
 use quorate_node::Health;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -195,21 +196,28 @@ impl Responder {
     }
 }
 
-/// Checks the host, the method and the password of a request. Returns whether the client may read
-/// more than health and readiness, or the refusal.
+/// Checks the host, the origin, the method and the password of a request. Returns whether the client
+/// may read more than health and readiness, or the refusal.
 pub(crate) fn check_request<B>(
     request: &Request<B>,
     from: Option<SocketAddr>,
     config: &StatusPageConfig,
     authenticator: &Authenticator,
 ) -> Result<bool, Box<Response<Full<Bytes>>>> {
-    if !has_allowed_host(request, &config.hosts) {
-        let reason = "Call this page by an IP address, localhost, or a name that its service allows (the option `hosts`).\n";
-        return Err(Box::new(new_response(
-            StatusCode::MISDIRECTED_REQUEST,
-            TEXT,
-            reason,
-        )));
+    let rule = SiteRule {
+        hosts: Hosts::Listed(&config.hosts),
+        origins: &[],
+        has_tls: config.tls.is_some(),
+    };
+    if let Err(refusal) = rule.check(request) {
+        let remedy = match refusal {
+            SiteRefusal::UnknownHost { .. } => {
+                "use an IP address or localhost, or allow the name with --http-host or the option `hosts`"
+            }
+            SiteRefusal::CrossOrigin { .. } => "open the page itself, and let a proxy pass `Host`",
+        };
+        let reason = format!("{refusal}; {remedy}\n");
+        return Err(Box::new(new_response(refusal.status(), TEXT, reason)));
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         let mut refusal =
@@ -261,29 +269,4 @@ pub(crate) fn new_response(
             .insert(name, HeaderValue::from_static(value));
     }
     response
-}
-
-/// Returns true if the request names an allowed host. This prevents DNS rebinding, in which the
-/// browser sends the attacker's domain.
-pub fn has_allowed_host<B>(request: &Request<B>, hosts: &[String]) -> bool {
-    let mut host_headers = request.headers().get_all(header::HOST).iter().peekable();
-    // Browsers always send `Host`. HTTP/1.0, which some load balancers use, does not require it.
-    let has_host = host_headers.peek().is_some() || request.version() == Version::HTTP_10;
-    let is_allowed = |host: &str| is_allowed(host, hosts);
-    has_host
-        && host_headers.all(|host| host.to_str().is_ok_and(is_allowed))
-        && request
-            .uri()
-            .authority()
-            .is_none_or(|authority| is_allowed(authority.as_str()))
-}
-
-fn is_allowed(host: &str, hosts: &[String]) -> bool {
-    if let Some((address, _port)) = host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        return address.parse::<Ipv6Addr>().is_ok();
-    }
-    let name = host.split_once(':').map_or(host, |(name, _port)| name);
-    let name = name.strip_suffix('.').unwrap_or(name);
-    let mut names = hosts.iter().map(String::as_str).chain(["localhost"]);
-    name.parse::<Ipv4Addr>().is_ok() || names.any(|known| known.eq_ignore_ascii_case(name))
 }

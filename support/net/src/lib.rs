@@ -11,7 +11,7 @@
 //! | `dial` | outbound connections | [`Dialer`], [`Resolver`] |
 //! | `port` | inbound connections | [`Incoming`], `AcceptLoop`, [`RefusalLog`] |
 //! | `budget` | the memory and the load of a port's clients | `RequestBudget`, `ResponseBudget`, `LoadShedder` |
-//! | `http` (feature `http`) | HTTP with limits | `serve_port`, `serve_connection` |
+//! | `http` (feature `http`) | HTTP with limits | `serve_port`, `serve_connection`, `SiteRule` |
 //!
 //! A connection of any type is a [`ByteStream`], and TCP is the default. After the optional TLS
 //! handshake it is a [`Socket`].

@@ -6,14 +6,18 @@
 //!   in a script with Windows line endings ends with a carriage return.
 //!
 //! Other arguments stay as they are, because whitespace may be part of a path, a password or a key.
+//! A variable that is [nearly that of a flag](crate::variables) is an error.
 
 use std::any::TypeId;
+use std::collections::BTreeSet;
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
+use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, Parser};
 
-use crate::list;
+use crate::variables::Variables;
+use crate::{list, printable};
 
 /// Parses the arguments and the environment of this process. Exits on `--help`, `--version` and
 /// invalid arguments.
@@ -37,17 +41,56 @@ pub fn try_match(
     command: Command,
     words: impl IntoIterator<Item = impl Into<OsString>>,
 ) -> Result<ArgMatches, clap::Error> {
-    let command = with_clean_environment(command);
+    try_match_in(command, &Variables::new(env::vars_os()), words)
+}
+
+/// Parses `words`, and checks the names of `variables`. clap itself reads the values of this process.
+pub(crate) fn try_match_in(
+    command: Command,
+    variables: &Variables,
+    words: impl IntoIterator<Item = impl Into<OsString>>,
+) -> Result<ArgMatches, clap::Error> {
+    // Cleaning removes variables from their flags.
+    let definition = command.clone();
+    let command = with_clean_environment(command, variables);
     // Building copies global flags into the subcommands.
     let mut built = command.clone();
     built.build();
     let words = clean_words(&built, words.into_iter().map(Into::into));
-    command.try_get_matches_from(words)
+    let matches = command.try_get_matches_from(words)?;
+    let known = variable_names(&definition, &matches);
+    let prefixes = known
+        .iter()
+        .filter_map(|name| name.split_inclusive('_').next());
+    for prefix in prefixes.collect::<BTreeSet<_>>() {
+        // Several programs share a prefix such as `QUORATE_`, so other names cause no warning.
+        variables.select(prefix, &known).map_err(|message| {
+            clap::Error::raw(ErrorKind::InvalidValue, printable(&message) + "\n")
+        })?;
+    }
+    Ok(matches)
+}
+
+/// Returns the variables of the flags of `command`, and of the subcommands that `matches` selects.
+fn variable_names(command: &Command, matches: &ArgMatches) -> Vec<String> {
+    let mut names = matches
+        .subcommand()
+        .and_then(|(name, matches)| Some(variable_names(command.find_subcommand(name)?, matches)))
+        .unwrap_or_default();
+    let own = command.get_arguments().filter_map(Arg::get_env);
+    names.extend(own.map(|name| name.to_string_lossy().into_owned()));
+    names.sort();
+    names.dedup();
+    names
 }
 
 /// Returns `command` with the values of its environment variables cleaned, also in its subcommands.
-fn with_clean_environment(command: Command) -> Command {
+fn with_clean_environment(command: Command, variables: &Variables) -> Command {
     let clean = |arg: Arg| {
+        let name = arg.get_env().and_then(OsStr::to_str);
+        if name.is_some_and(|name| variables.is_injected(name)) {
+            return arg.env(None);
+        }
         let Some(value) = arg.get_env().and_then(|name| env::var(name).ok()) else {
             return arg;
         };
@@ -60,7 +103,7 @@ fn with_clean_environment(command: Command) -> Command {
     };
     command
         .mut_args(clean)
-        .mut_subcommands(with_clean_environment)
+        .mut_subcommands(|command| with_clean_environment(command, variables))
 }
 
 /// Follows `words` through the subcommands, and cleans each word according to its role. Unknown

@@ -37,7 +37,8 @@
 //! Every parser ignores surrounding whitespace, and its error shows an accepted form.
 //! [`memory_limit_bytes`] returns the memory limit of the process, and `usage` has its resource
 //! usage. [`replay`] has the flags of the commands that replay a history, `signals` has the handlers
-//! of signals, and `systemd` notifies the service manager.
+//! of signals, and `systemd` notifies the service manager. [`variables`] refuses an environment
+//! variable that is nearly a setting.
 
 pub mod address;
 pub mod command_line;
@@ -58,6 +59,7 @@ pub mod systemd;
 mod tests;
 #[cfg(feature = "usage")]
 pub mod usage;
+pub mod variables;
 
 pub use exit_message::{print_error, report_error};
 pub use id::node_id;

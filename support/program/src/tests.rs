@@ -10,6 +10,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 use tracing::Level;
 
 use crate::logging::parse_filter;
+use crate::variables::Variables;
 use crate::{LogFormat, LogOptions, address, command_line, duration, list, name, printable, size};
 
 #[test]
@@ -226,6 +227,19 @@ enum Action {
 
 fn parse(words: &[&str]) -> Result<Options, clap::Error> {
     command_line::try_parse(Options::command(), ["program"].iter().chain(words))
+}
+
+#[test]
+fn command_line_refuses_near_miss_of_variable_that_subcommand_reads() {
+    let parse = |words: &str, name: &str| {
+        let variables = Variables::new([(name, "json")]);
+        command_line::try_match_in(Options::command(), &variables, words.split(' '))
+    };
+    let serve = "program serve 1 --data d";
+    let message = parse(serve, "QUORATE_LOGFORMAT").unwrap_err().to_string();
+    assert!(message.contains("mean QUORATE_LOG_FORMAT?"), "{message}");
+    parse(serve, "QUORATE_SEEDS").unwrap();
+    parse("program send", "QUORATE_LOGFORMAT").unwrap();
 }
 
 #[test]

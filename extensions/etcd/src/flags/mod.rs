@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use ports::Port;
+use quorate_program::variables::Variables;
 use quorate_program::{Explanation, LogFormat, Logging};
 pub use recovery::RestoreFlags;
 pub use settings::{EngineChoice, Settings};
@@ -26,6 +27,9 @@ use table::{Effect, TABLE};
 pub use tls::{ClientTlsSettings, PeerEncryption, PeerTlsSettings, SelfSigned};
 use tracing::Level;
 pub use url::{dialled_address, host, socket_path};
+
+/// The start of the name of each flag's variable.
+const VARIABLE_PREFIX: &str = "ETCD_";
 
 /// The flags that were given, by name.
 #[derive(Clone, Default, Debug)]
@@ -122,6 +126,18 @@ impl Action {
     }
 }
 
+/// Returns warnings about `variables`, which name no flag. Images and charts set such variables for
+/// their scripts, so only a name that is nearly that of a flag with an effect is an error.
+fn check_unknown(variables: &Variables) -> Result<Vec<String>, String> {
+    let known: Vec<_> = TABLE
+        .iter()
+        .filter(|entry| matches!(entry.effect, Effect::Supported { .. } | Effect::Refused(_)))
+        .map(|entry| entry.name.to_ascii_uppercase().replace('-', "_"))
+        .map(|name| format!("{VARIABLE_PREFIX}{name}"))
+        .collect();
+    Ok(variables.select(VARIABLE_PREFIX, &known)?.warnings)
+}
+
 /// Returns true if Go parses `value` as the boolean `false`.
 fn is_off(value: &str) -> bool {
     matches!(value, "0" | "f" | "F" | "false" | "FALSE" | "False")
@@ -150,25 +166,22 @@ impl Flags {
         extends_file: bool,
     ) -> Result<Self, Explanation> {
         let mut flags = Self::default();
-        let mut unknown = Vec::new();
+        let mut others = Vec::new();
         // The flags of the command line come first in `given`, and the variables follow.
         let arguments = given.len();
         for (variable, value) in environment {
-            let Some(name) = variable.strip_prefix("ETCD_") else {
-                continue;
-            };
-            match table::find(&name.to_ascii_lowercase().replace('_', "-")) {
+            let name = variable.strip_prefix(VARIABLE_PREFIX);
+            match name.and_then(|name| table::find(&name.to_ascii_lowercase().replace('_', "-"))) {
                 Some(entry) if given.iter().any(|given| given.entry.name == entry.name) => {}
                 Some(entry) => given.push(GivenFlag {
                     entry,
                     value,
                     spelling: variable,
                 }),
-                // Kubernetes sets such variables for a service called etcd, so an unknown name is
-                // not an error.
-                None => unknown.push(format!("{variable} names no flag, and is ignored")),
+                None => others.push((variable, value)),
             }
         }
+        let mut unknown = check_unknown(&Variables::new(others))?;
         let file = given
             .iter()
             .rfind(|given| given.entry.name == "config-file")

@@ -15,7 +15,7 @@ use super::ports::{self, Port};
 use super::recovery::RecoveryFlags;
 use super::table::NO_DISCOVERY;
 use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
-use super::url::{address, list};
+use super::url::{address, host, list};
 
 /// Amount of log between snapshots: four times the default, because each snapshot writes all keys
 /// and their history.
@@ -111,6 +111,8 @@ impl Settings {
             .given("data-dir")
             .map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
         let node_config = node_config(flags)?;
+        let addresses = client_urls.iter().chain(ports.iter().map(|it| &it.address));
+        let own_hosts = addresses.map(|url| host(url).to_owned()).collect();
         let mut warnings = Vec::new();
         Ok(Self {
             engine: flags.value("engine").parse()?,
@@ -141,7 +143,8 @@ impl Settings {
             reuses_ports: flags.is_on("socket-reuse-port"),
             peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
             initial: initial_cluster(flags, &name, &peer_urls),
-            server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?,
+            server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?
+                .own_hosts(own_hosts),
             recovery: RecoveryFlags::from_flags(flags)?,
             node_config,
             retention: retention(flags, &mut warnings)?,

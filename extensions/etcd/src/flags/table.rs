@@ -352,13 +352,13 @@ pub(super) const TABLE: &[Entry] = &[
     ),
     supported(
         "cors",
-        "*",
-        "the origins whose web pages may read the gateway's responses",
+        "",
+        "the other origins whose web pages may use the gateway, or * for all",
     ),
     supported(
         "host-whitelist",
-        "*",
-        "the host names under which the gateway serves requests without TLS",
+        "",
+        "the host names under which the gateway serves requests without TLS, or * for all; by default those of the client URLs, or all with authentication",
     ),
     supported("log-format", "text", "text or json"),
     ignored("snapshot-count", "a snapshot is taken after 256 MiB of log"),

@@ -233,17 +233,55 @@ fn placement_flags_set_node_config() {
 
 #[test]
 fn ignored_flag_or_unknown_variable_only_warns() {
-    let flags = read(&["--max-wals=5"], &[("ETCD_SERVICE_HOST", "10.0.0.1")]).unwrap();
+    let flags = read(&["--max-wals=5"], &[("ETCD_ON_K8S", "yes")]).unwrap();
     assert!(
         flags.warnings[0].contains("--max-wals has no effect here"),
         "{:?}",
         flags.warnings
     );
     assert!(
-        flags.warnings[1].contains("ETCD_SERVICE_HOST names no flag"),
+        flags.warnings[1].contains("ETCD_ON_K8S is no setting"),
         "{:?}",
         flags.warnings
     );
+}
+
+#[test]
+fn variable_that_is_nearly_a_flag_is_refused() {
+    for (variable, meant) in [
+        ("ETCD_TRUSTED_CA", "ETCD_TRUSTED_CA_FILE"),
+        ("ETCD_PEER_SECRET", "ETCD_PEER_SECRET_FILE"),
+        ("ETCD_CLIENT_AUTH", "ETCD_CLIENT_CERT_AUTH"),
+        ("ETCD_CLIENT_CERT_AUHT", "ETCD_CLIENT_CERT_AUTH"),
+        ("ETCD_PEER_CA_FILE", "ETCD_PEER_TRUSTED_CA_FILE"),
+        ("QUORATE_ETCD_CERT_FILE", "ETCD_CERT_FILE"),
+    ] {
+        let refused = read(&[], &[(variable, "a")]).unwrap_err();
+        assert!(
+            refused.contains(variable) && refused.contains(meant),
+            "{refused}"
+        );
+    }
+}
+
+#[test]
+fn variables_of_kubernetes_cause_no_warning() {
+    let variables = [
+        ("ETCD_SERVICE_HOST", "10.0.0.1"),
+        ("ETCD_SERVICE_PORT_CLIENT", "2379"),
+        ("ETCD_PORT", "tcp://10.0.0.1:2379"),
+        ("ETCD_CLIENT_PORT_2379_TCP_ADDR", "10.0.0.1"),
+    ];
+    assert_eq!(read(&[], &variables).unwrap().warnings, [""; 0]);
+}
+
+#[test]
+fn gateway_allows_advertised_hosts_and_no_other_origin_by_default() {
+    let server = settings(&["--advertise-client-urls=http://etcd-1.test:2379"])
+        .unwrap()
+        .server;
+    assert!(server.own_hosts.contains(&"etcd-1.test".to_owned()));
+    assert!(server.cors_origins.is_empty() && server.host_whitelist.is_empty());
 }
 
 #[test]

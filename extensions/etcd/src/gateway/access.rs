@@ -1,12 +1,12 @@
-//! The checks that precede a call: the host whitelist, the client certificate, and cross-origin
-//! resource sharing (CORS).
+//! The checks that precede a call: the host and the origin, the client certificate, and
+//! cross-origin resource sharing (CORS).
 
 use hyper::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     HeaderValue, ORIGIN,
 };
-use hyper::http::uri::Authority;
 use hyper::{HeaderMap, Request, Response, StatusCode};
+use quorate_net::http::{Hosts, SiteRefusal, SiteRule, lists_origin};
 use tonic::body::Body;
 
 use crate::config::ServerConfig;
@@ -27,62 +27,70 @@ pub(crate) struct Client {
     pub(crate) has_user: bool,
 }
 
-/// Returns the response that rejects the request, if the client may not use the gateway.
-pub(super) fn refusal(
-    member: &MemberHandle,
-    client: Client,
-    request: &Request<Body>,
-) -> Option<Response<Body>> {
-    let text = |status, text: String| {
-        Some(response(
-            status,
-            "text/plain; charset=utf-8",
-            Body::new(text),
-        ))
-    };
-    if client.has_user && member.accounts().is_enabled() {
-        // A browser presents its certificate on behalf of any web page, so a certificate must not
-        // identify a user here.
-        return text(StatusCode::BAD_REQUEST, COMMON_NAME.to_owned());
-    }
-    // The whitelist prevents DNS rebinding. With TLS, the server's certificate prevents it.
-    let whitelist = &member.config().host_whitelist;
-    if client.is_encrypted || allows_all(whitelist) {
-        return None;
-    }
-    let host = host(request).unwrap_or_default();
-    if whitelist
-        .iter()
-        .any(|allowed| allowed.eq_ignore_ascii_case(&host))
-    {
-        return None;
-    }
-    let reason =
-        format!("the host {host:?} is not allowed: add it to --host-whitelist, or use TLS\n");
-    text(StatusCode::MISDIRECTED_REQUEST, reason)
+/// Returns the response that rejects the request, if the client's certificate may not use the
+/// gateway.
+pub(super) fn refusal(member: &MemberHandle, client: Client) -> Option<Response<Body>> {
+    // A browser presents its certificate on behalf of any web page, so a certificate must not
+    // identify a user here.
+    let is_refused = client.has_user && member.accounts().is_enabled();
+    is_refused.then(|| text(StatusCode::BAD_REQUEST, COMMON_NAME.to_owned()))
 }
 
-/// Returns the host that the request is addressed to, without the port and the brackets of an IPv6
-/// address.
-fn host(request: &Request<Body>) -> Option<String> {
-    let from_header = || Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok();
-    let authority = request.uri().authority().cloned().or_else(from_header)?;
-    Some(authority.host().trim_matches(['[', ']']).to_owned())
+/// Returns the response that rejects a request of any protocol, if it may come from a web page of
+/// another site. `is_call` is false for probes and metrics, which have no user data.
+pub(crate) fn site_refusal<B>(
+    member: &MemberHandle,
+    is_encrypted: bool,
+    is_call: bool,
+    request: &Request<B>,
+) -> Option<Response<Body>> {
+    let hosts = if is_call && !is_encrypted {
+        hosts_without_tls(member)
+    } else {
+        Hosts::Any
+    };
+    let rule = SiteRule {
+        hosts,
+        origins: &member.config().cors_origins,
+        has_tls: is_encrypted,
+    };
+    let refusal = rule.check(request).err()?;
+    let remedy = match refusal {
+        SiteRefusal::UnknownHost { .. } => {
+            "add it to --host-whitelist, or use an IP address or TLS"
+        }
+        SiteRefusal::CrossOrigin { .. } => "add that origin to --cors, or let a proxy pass `Host`",
+    };
+    Some(text(refusal.status(), format!("{refusal}; {remedy}\n")))
+}
+
+fn hosts_without_tls(member: &MemberHandle) -> Hosts<'_> {
+    let config = member.config();
+    match config.host_whitelist.as_slice() {
+        [] if member.accounts().is_enabled() => Hosts::Any,
+        [] => Hosts::Listed(&config.own_hosts),
+        listed if allows_all(listed) => Hosts::Any,
+        listed => Hosts::Listed(listed),
+    }
+}
+
+fn text(status: StatusCode, text: String) -> Response<Body> {
+    response(status, "text/plain; charset=utf-8", Body::new(text))
 }
 
 fn allows_all(list: &[String]) -> bool {
-    list.is_empty() || list.iter().any(|entry| entry == "*")
+    list.iter().any(|entry| entry == "*")
 }
 
 /// Returns the CORS headers of the response to a request with `headers`. They are empty if the
-/// request's origin is not allowed.
+/// request's origin is not listed.
 pub(super) fn cors_headers(config: &ServerConfig, headers: &HeaderMap) -> HeaderMap {
     let origin = if allows_all(&config.cors_origins) {
         Some(HeaderValue::from_static("*"))
     } else {
         headers
             .get(ORIGIN)
-            .filter(|origin| config.cors_origins.iter().any(|allowed| allowed == *origin))
+            .filter(|origin| lists_origin(&config.cors_origins, origin))
             .cloned()
     };
     let Some(origin) = origin else {

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 
-pub(crate) use crate::gateway::access::Client;
+pub(crate) use crate::gateway::access::{Client, site_refusal};
 use crate::gateway::responses::before;
 use crate::intake::ChargedBody;
 use crate::member::MemberHandle;
@@ -47,14 +47,15 @@ fn without_prefix(path: &str) -> Option<&str> {
     PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))
 }
 
-/// Handles a request for a path that the gateway [`serves`]. `services` executes a gRPC call.
+/// Handles a request for a path that the gateway [`serves`], and that has no [`site_refusal`].
+/// `services` executes a gRPC call.
 pub(crate) async fn handle<F: Future<Output = Response<Body>>>(
     member: &MemberHandle,
     client: Client,
     request: Request<Body>,
     services: impl FnOnce(Request<Body>) -> F,
 ) -> Response<Body> {
-    if let Some(refusal) = access::refusal(member, client, &request) {
+    if let Some(refusal) = access::refusal(member, client) {
         return refusal;
     }
     let cors = access::cors_headers(member.config(), request.headers());

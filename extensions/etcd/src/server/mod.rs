@@ -27,7 +27,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Either, Ready, ready};
 use http_body_util::Full;
 use hyper::body::{Body as _, Incoming};
-use hyper::header::{AUTHORIZATION, HeaderValue};
+use hyper::header::{AUTHORIZATION, HeaderValue, ORIGIN};
 use hyper::service::service_fn;
 use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -345,6 +345,13 @@ fn admit(
         return Either::Left(ready(no_leader().into_http()));
     }
     if protocols != Protocols::Metrics && protocols::is_grpc(&request) {
+        // Clients of gRPC name arbitrary hosts. A page can send gRPC too, but only in a `POST`, to
+        // which the browser adds `Origin`.
+        if (request.version() != Version::HTTP_2 || request.headers().contains_key(ORIGIN))
+            && let Some(refusal) = gateway::site_refusal(&member, is_encrypted, true, &request)
+        {
+            return Either::Left(ready(refusal));
+        }
         return serve_call(
             member,
             is_held.then_some(gate),
@@ -390,7 +397,13 @@ async fn route_http(
     client: gateway::Client,
     request: Request<Incoming>,
 ) -> Response<Body> {
-    if services != PortServices::Metrics && gateway::serves(member, request.uri().path()) {
+    let is_call =
+        services != PortServices::Metrics && gateway::serves(member, request.uri().path());
+    // This check follows the gate, because it needs to know whether authentication is enabled.
+    if let Some(refusal) = gateway::site_refusal(member, client.is_encrypted, is_call, &request) {
+        return refusal;
+    }
+    if is_call {
         let execute = |call| serve_call(member.clone(), None, None, call);
         return gateway::handle(member, client, request.map(Body::new), execute).await;
     }

@@ -450,8 +450,7 @@ async fn hash_before_first_compaction_has_compact_revision_minus_one() {
 #[tokio::test]
 async fn debug_variables_of_go_are_not_found() {
     let address = serve(ServerConfig::default()).await;
-    let get = Request::get("/debug/vars").body(Body::empty()).unwrap();
-    let get = with_header(get, "host", "localhost:2379");
+    let get = get("/debug/vars");
     assert_eq!(send(address, Version::HTTP_11, get).await.status(), 404);
 }
 
@@ -494,7 +493,10 @@ async fn gateway_admits_only_listed_hosts_and_origins() {
             let allowed = reply.response.headers().get("access-control-allow-origin");
             assert_eq!(
                 (reply.status(), allowed.map(|value| value.to_str().unwrap())),
-                (200, is_allowed.then_some(origin))
+                (
+                    if is_allowed { 200 } else { 403 },
+                    is_allowed.then_some(origin)
+                )
             );
         }
     }
@@ -612,4 +614,78 @@ async fn websocket_is_refused_with_remedy() {
         error.contains("WebSocket is not supported; send a POST"),
         "{error}"
     );
+}
+
+#[tokio::test]
+async fn web_page_cannot_read_or_write_by_default() {
+    let address = serve(ServerConfig::default()).await;
+    let put = || post("/v3/kv/put", json!({"key": "YQ=="}));
+    let grpc = || {
+        let put = post("/etcdserverpb.KV/Put", "\0\0\0\0\x03\x0a\x01a");
+        with_header(put, "content-type", "application/grpc")
+    };
+    let foreign = |request| with_header(request, "origin", "http://other.test");
+    let rebound = |request| with_header(request, "host", "other.test");
+    for version in VERSIONS {
+        for (request, status) in [
+            (foreign(put()), 403),
+            (foreign(grpc()), 403),
+            (foreign(get("/metrics")), 403),
+            (rebound(put()), 421),
+            (rebound(foreign(put())), 421),
+            (rebound(foreign(grpc())), 421),
+        ] {
+            let shown = format!("{request:?}");
+            let reply = send(address, version, request).await;
+            assert_eq!(reply.status(), status, "{shown}");
+            let headers = reply.response.headers();
+            assert!(!headers.contains_key("access-control-allow-origin"));
+        }
+    }
+    let found = call(address, "/v3/kv/range", json!({"key": "YQ=="})).await;
+    assert_eq!(found["header"]["revision"], "1", "{found}");
+    let client = send(address, Version::HTTP_2, rebound(grpc())).await;
+    assert_eq!(client.status(), 200, "a client of gRPC may name any host");
+    for path in ["/health", "/readyz", "/version", "/metrics"] {
+        let probe = send(address, Version::HTTP_11, rebound(get(path))).await;
+        assert_eq!(probe.status(), 200, "{path}");
+    }
+}
+
+fn get(path: &str) -> Request<Body> {
+    let request = Request::get(path).body(Body::empty()).unwrap();
+    with_header(request, "host", "localhost:2379")
+}
+
+#[tokio::test]
+async fn allowed_hosts_follow_own_urls_whitelist_and_authentication() {
+    let statuses = async |address| {
+        let mut statuses = Vec::new();
+        for host in ["own.test:2379", "listed.test", "other.test"] {
+            let request = with_header(post("/v3/auth/status", ""), "host", host);
+            let status = send(address, Version::HTTP_11, request).await.status();
+            statuses.push(status != 421);
+        }
+        statuses
+    };
+    for (whitelist, without_users, with_users) in [
+        (None, [true, false, false], [true; 3]),
+        (
+            Some("listed.test"),
+            [false, true, false],
+            [false, true, false],
+        ),
+        (Some("*"), [true; 3], [true; 3]),
+    ] {
+        let config = ServerConfig::default().own_hosts(vec!["own.test".to_owned()]);
+        let whitelist = whitelist.into_iter().map(str::to_owned).collect();
+        let address = serve(config.host_whitelist(whitelist)).await;
+        assert_eq!(statuses(address).await, without_users);
+        let root = json!({"name": "root", "password": "secret"});
+        call(address, "/v3/auth/user/add", root).await;
+        let grant = json!({"user": "root", "role": "root"});
+        call(address, "/v3/auth/user/grant", grant).await;
+        call(address, "/v3/auth/enable", json!({})).await;
+        assert_eq!(statuses(address).await, with_users);
+    }
 }

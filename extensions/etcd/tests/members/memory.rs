@@ -191,7 +191,7 @@ async fn stalled_senders_lock_out_neither_small_nor_large_puts() {
 async fn gateway_requests_beyond_memory_get_status_429() {
     let cluster = start(256 * MIB).await;
     let head = format!(
-        "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n",
+        "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
         3 * MIB
     );
     let incomplete = [head.as_bytes(), &vec![b' '; 3 * MIB - 1]].concat();

@@ -28,6 +28,9 @@ pub async fn run(program: &str) -> ExitCode {
     if let Some(store) = options.store_options() {
         store.log.init();
     }
+    for warning in &options.warnings {
+        tracing::warn!("{warning}");
+    }
     cluster_name::resolve(&mut options).await;
     let outcome = match options.subcommand {
         None => serve::run_three(options).await,

@@ -51,6 +51,9 @@ pub(crate) struct Options {
     pub common: CommonOptions,
     #[command(flatten)]
     pub store: StoreOptions,
+    /// Warnings about ignored variables, to be logged at startup.
+    #[arg(skip)]
+    pub warnings: Vec<String>,
 }
 
 impl Options {
@@ -63,12 +66,19 @@ impl Options {
             settings::configurable(command.args(Configs::default().flags()), SETTINGS_PREFIX)
         };
         let command = Self::command().display_name(program.to_owned());
-        let matches = settings::parse(
-            command.mut_subcommand("serve", serve),
-            SETTINGS_PREFIX,
-            words,
-        )?;
+        let command = command.mut_subcommand("serve", serve);
+        let serve = command
+            .find_subcommand("serve")
+            .cloned()
+            .unwrap_or_default();
+        let matches = settings::parse(command, SETTINGS_PREFIX, words)?;
         let mut options = Self::from_arg_matches(&matches)?;
+        if let Some((name @ ("serve" | "node" | "join"), given)) = matches.subcommand() {
+            if name != "serve" {
+                settings::refuse_unread(&serve, SETTINGS_PREFIX, given)?;
+            }
+            options.warnings = settings::warnings(&serve, SETTINGS_PREFIX);
+        }
         if let Some(Subcommand::Serve(node)) = &mut options.subcommand {
             node.settings = matches.subcommand_matches("serve").cloned();
         }

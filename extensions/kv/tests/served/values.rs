@@ -49,6 +49,45 @@ fn values_with_units_and_windows_line_endings_are_accepted() {
 }
 
 #[test]
+fn variable_that_would_be_ignored_stops_start() {
+    // The start fails even without the check, because the data directory is below a device.
+    let flags = "--id 1 --data /dev/null/data --listen 127.0.0.1:0 --peer 1=127.0.0.1:0";
+    let failure = |subcommand, variable| {
+        let mut command = kv();
+        command.arg(subcommand).args(flags.split(' '));
+        output_of(command.env(variable, "1")).unwrap_err()
+    };
+    for (subcommand, variable, expected) in [
+        ("serve", "KV_HTTP_PASSWORD", "mean KV_HTTP_PASSWORD_FILE?"),
+        ("serve", "QUORATE_KV_REQUIREPASS", "mean KV_REQUIREPASS?"),
+        (
+            "serve",
+            "KV_COLOUR",
+            "KV_COLOUR is no setting, and is ignored",
+        ),
+        ("node", "KV_SECRET", "mean KV_SECRET_FILE?"),
+        ("node", "KV_REQUIREPASS", "`serve` reads KV_REQUIREPASS"),
+        ("join", "KV_CONFIG", "`serve` reads KV_CONFIG"),
+    ] {
+        let message = failure(subcommand, variable);
+        assert!(message.contains(expected), "{variable}: {message}");
+    }
+    let message = failure("node", "KV_ID");
+    assert!(!message.contains("KV_ID"), "the flag is given: {message}");
+    let mut client = kv();
+    client.args([
+        "client",
+        "--servers",
+        "1=127.0.0.1:0",
+        "--deadline",
+        "1ms",
+        "PING",
+    ]);
+    let message = output_of(client.env("QUORATE_TLS_CA_FILE", "ca.pem")).unwrap_err();
+    assert!(message.contains("mean QUORATE_TLS_CA?"), "{message}");
+}
+
+#[test]
 fn data_of_a_cluster_name_with_whitespace_still_opens() {
     let cluster = KvCluster::unstarted(&[]);
     let member = |name: &str| {

@@ -5,15 +5,17 @@ use std::net::SocketAddr;
 
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::header::AUTHORIZATION;
 use quorate::NodeId;
 use quorate::client::{ClientAccess, Permission};
 use quorate::internal::HttpAccess;
+use quorate_net::http::{Hosts, SiteRefusal, SiteRule};
 use quorate_net::{ByteStream, Socket};
-use quorate_status_page::internal::{has_allowed_host, parse_authorization};
+use quorate_status_page::internal::parse_authorization;
 
 use super::PORT;
 use super::error::GatewayError;
+use super::http_port::CROSS_ORIGIN_REMEDY;
 
 /// The access policy of a gateway.
 pub(super) struct Access {
@@ -94,21 +96,24 @@ impl Access {
         // A web page can point its own name at this port. A certificate or a secret defeats that.
         let is_unprotected =
             !self.policy.has_tls() && self.policy.shared().is_open_to(Permission::Read);
-        if is_unprotected && !has_allowed_host(request, &self.hosts) {
-            return refuse(
-                StatusCode::MISDIRECTED_REQUEST,
-                "unknown_host",
-                "the request names no host that the gateway allows",
-                "use an IP address or localhost, or allow the name with the member's --http-host",
-            );
-        }
-        if is_cross_origin(request, caller.has_tls) {
-            return refuse(
-                StatusCode::FORBIDDEN,
-                "cross_origin",
-                "the request comes from a web page of another origin",
-                "serve the page from the same origin, or send the request from a server",
-            );
+        let rule = SiteRule {
+            hosts: if is_unprotected {
+                Hosts::Listed(&self.hosts)
+            } else {
+                Hosts::Any
+            },
+            origins: &[],
+            has_tls: caller.has_tls,
+        };
+        if let Err(refusal) = rule.check(request) {
+            let (code, remedy) = match refusal {
+                SiteRefusal::UnknownHost { .. } => (
+                    "unknown_host",
+                    "use an IP address or localhost, or allow the name with the member's --http-host",
+                ),
+                SiteRefusal::CrossOrigin { .. } => ("cross_origin", CROSS_ORIGIN_REMEDY),
+            };
+            return refuse(refusal.status(), code, &refusal.to_string(), remedy);
         }
         let credential = self.policy.shared().credential_for(required);
         let unauthorized = |code, cause| {
@@ -140,20 +145,4 @@ impl Access {
             Some(granted) => Ok(granted),
         }
     }
-}
-
-/// Returns whether a page of another origin has sent the request. A browser lets any page send a
-/// `POST`, also to `localhost` or with the user's certificate, but names the page in `Origin`.
-fn is_cross_origin(request: &Request, has_tls: bool) -> bool {
-    let host = request.headers().get(HOST);
-    let is_own = |origin: &[u8]| {
-        // A proxy may have removed TLS, so a port without TLS accepts both schemes.
-        let plain = origin.strip_prefix(b"http://").filter(|_| !has_tls);
-        let authority = origin.strip_prefix(b"https://").or(plain);
-        authority
-            .zip(host)
-            .is_some_and(|(authority, host)| authority.eq_ignore_ascii_case(host.as_bytes()))
-    };
-    let mut origins = request.headers().get_all(ORIGIN).iter();
-    !origins.all(|origin| is_own(origin.as_bytes()))
 }

@@ -2,7 +2,8 @@
 //! each of them may hold a request forever.
 //!
 //! This module is for a port without the routes and the authentication of a
-//! [`Gateway`](super::Gateway). Its routes may upgrade their connections.
+//! [`Gateway`](super::Gateway). Its routes may upgrade their connections. Like a gateway, the port
+//! refuses the web pages of other sites.
 //!
 //! A connection of HTTP/1 carries one request at a time, so a limit on connections bounds the
 //! memory. Limit the size of a request, and derive the number of connections from that size:
@@ -15,13 +16,15 @@
 //! let routes = routes.layer(axum::extract::DefaultBodyLimit::max(BODY_BYTES_MAX));
 //! let listener = tokio::net::TcpListener::bind("127.0.0.1:8000").await?;
 //! let connections_max = http_port::connections_max(BODY_BYTES_MAX);
-//! http_port::serve(listener, routes, connections_max, std::future::pending()).await;
+//! let hosts = vec!["orders.example.com".to_owned()];
+//! http_port::serve(listener, routes, hosts, connections_max, std::future::pending()).await;
 //! # Ok(()) }
 //! ```
 //!
 //! Headers, requests and writes time out after 30 s, and a connection takes no further request
 //! after 60 s. So a stalled client does not keep its slot.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -34,7 +37,9 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use quorate_net::ByteStream;
-use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
+use quorate_net::http::{
+    Closing, Hosts, HttpLimits, SiteRefusal, SiteRule, serve_connection, serve_port,
+};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit, MemoryShares};
 use quorate_program::memory_limit_bytes;
 use tokio::net::TcpListener;
@@ -47,6 +52,8 @@ const BUFFER_BYTES_MAX: usize = 32 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which the next response closes a connection, so that waiting clients get a turn.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
+/// The remedy for a request from a web page of another origin.
+pub(super) const CROSS_ORIGIN_REMEDY: &str = "serve the page from the same origin and let a proxy pass `Host`, or send the request from a server";
 
 /// Returns the number of connections that fit into a quarter of the memory limit, if a request and
 /// its response take at most `request_bytes`.
@@ -57,19 +64,25 @@ pub fn connections_max(request_bytes: usize) -> usize {
 
 /// Serves `routes` until `stop` completes, and then finishes the requests in flight. Clients beyond
 /// `connections_max` wait in the listener's backlog. Each request has a [`ConnectInfo`].
+///
+/// A request must name an IP address, `localhost` or one of `hosts`, or it gets the status 421. A
+/// request from a web page of another origin gets 403.
 pub async fn serve(
     listener: TcpListener,
     routes: Router,
+    hosts: Vec<String>,
     connections_max: usize,
     stop: impl Future<Output = ()>,
 ) {
     let limit = ConnectionLimit::Total(connections_max);
     let port = AcceptLoop::new("the HTTP port", listener.into(), limit);
-    let serve = move |stream, _, closing| serve_routes(stream, routes.clone(), closing);
+    let hosts = Arc::<[String]>::from(hosts);
+    let serve =
+        move |stream, _, closing| serve_routes(stream, routes.clone(), hosts.clone(), closing);
     serve_port(port, serve, stop, 2 * REQUEST_TIMEOUT).await;
 }
 
-async fn serve_routes(stream: ByteStream, routes: Router, closing: Closing) {
+async fn serve_routes(stream: ByteStream, routes: Router, hosts: Arc<[String]>, closing: Closing) {
     let caller = stream.remote_addr();
     let opened_at = Instant::now();
     let respond = move |request: Request<Incoming>| {
@@ -77,7 +90,10 @@ async fn serve_routes(stream: ByteStream, routes: Router, closing: Closing) {
         if let Some(caller) = caller {
             request.extensions_mut().insert(ConnectInfo(caller));
         }
-        let responded = timeout(REQUEST_TIMEOUT, call(routes.clone(), request));
+        let responded = timeout(
+            REQUEST_TIMEOUT,
+            check_and_call(routes.clone(), hosts.clone(), request),
+        );
         async move {
             // This status tells the client that the request may have been applied.
             let timed_out = |_| StatusCode::GATEWAY_TIMEOUT.into_response();
@@ -91,6 +107,25 @@ async fn serve_routes(stream: ByteStream, routes: Router, closing: Closing) {
     };
     let limits = limits(REQUEST_TIMEOUT, REQUEST_TIMEOUT);
     let _ = serve_connection(stream, limits, closing, respond).await;
+}
+
+/// Passes a request to its route, unless it may come from a web page of another site.
+async fn check_and_call(routes: Router, hosts: Arc<[String]>, request: Request) -> Response {
+    let rule = SiteRule {
+        hosts: Hosts::Listed(&hosts),
+        origins: &[],
+        has_tls: false,
+    };
+    let Err(refusal) = rule.check(&request) else {
+        return call(routes, request).await;
+    };
+    let remedy = match refusal {
+        SiteRefusal::UnknownHost { .. } => {
+            "use an IP address or localhost, or add the name to the hosts of this port"
+        }
+        SiteRefusal::CrossOrigin { .. } => CROSS_ORIGIN_REMEDY,
+    };
+    (refusal.status(), format!("{refusal}; {remedy}\n")).into_response()
 }
 
 /// Returns the limits of a connection with these timeouts.
@@ -131,7 +166,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let routes = Router::new().route("/", get(async || "served"));
-        tokio::spawn(serve(listener, routes, 1, pending()));
+        tokio::spawn(serve(listener, routes, Vec::new(), 1, pending()));
         let idle = TcpStream::connect(address).await.unwrap();
         let mut waiting = TcpStream::connect(address).await.unwrap();
         waiting.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
@@ -141,6 +176,31 @@ mod tests {
         let mut response = String::new();
         waiting.read_to_string(&mut response).await.unwrap();
         assert!(response.ends_with("served"), "{response}");
+    }
+
+    #[tokio::test]
+    async fn web_page_of_other_origin_or_host_reaches_no_route() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let routes = Router::new().route("/", get(async || "served"));
+        let hosts = vec!["own.test".to_owned()];
+        tokio::spawn(serve(listener, routes, hosts, 1, pending()));
+        for (headers, status) in [
+            ("Host: own.test\r\nOrigin: http://own.test", 200),
+            ("Host: own.test\r\nOrigin: http://other.test", 403),
+            ("Host: other.test", 421),
+        ] {
+            let mut client = TcpStream::connect(address).await.unwrap();
+            let request = format!("GET / HTTP/1.1\r\nConnection: close\r\n{headers}\r\n\r\n");
+            client.write_all(request.as_bytes()).await.unwrap();
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            assert!(
+                response.starts_with(&format!("HTTP/1.1 {status}")),
+                "{response}"
+            );
+            assert_eq!(response.ends_with("served"), status == 200, "{response}");
+        }
     }
 
     #[tokio::test]
@@ -157,11 +217,11 @@ mod tests {
             StatusCode::SWITCHING_PROTOCOLS
         };
         let routes = Router::new().route("/", get(upgrade));
-        tokio::spawn(serve(listener, routes, 1, pending()));
+        tokio::spawn(serve(listener, routes, Vec::new(), 1, pending()));
         let mut clients = Vec::new();
         for _ in 0..2 {
             let mut client = TcpStream::connect(address).await.unwrap();
-            let request = b"GET / HTTP/1.1\r\nConnection: upgrade\r\nUpgrade: test\r\n\r\n";
+            let request = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: test\r\n\r\n";
             client.write_all(request).await.unwrap();
             let expected = format!("{}!", client.local_addr().unwrap());
             let mut received = Vec::new();

@@ -359,7 +359,7 @@ impl<S: Servable> Definition<S> {
                 let work = start(matches).map_err(Explanation::new)?;
                 work.await.map_err(explain)
             }),
-            (None, "serve") => self.serve(matches),
+            (None, "serve") => self.serve(&root, matches),
             (None, "dev") => self.dev(matches),
             (None, "config") => print_template(&root),
             (None, _) => return commands::run(&self.name, &self.state, root, name, matches),
@@ -373,9 +373,13 @@ impl<S: Servable> Definition<S> {
         }
     }
 
-    fn serve(&self, matches: &ArgMatches) -> Result<(), Explanation> {
+    fn serve(&self, root: &Command, matches: &ArgMatches) -> Result<(), Explanation> {
         let options = ServeOptions::from_arg_matches(matches).map_err(Explanation::new)?;
         options.log.init();
+        let command = root.find_subcommand("serve");
+        for warning in command.map_or_default(|it| settings::warnings(it, &self.name)) {
+            tracing::warn!("{warning}");
+        }
         let mut configs = self.configs.clone();
         configs.read(matches);
         let members = Members::new(&self.name, &self.state, &self.hooks, matches);

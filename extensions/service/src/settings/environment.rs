@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::Command;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+use quorate_program::variables::{Selection, Variables};
 
 use crate::settings::setting::{self, CONFIG, Setting};
 
@@ -12,7 +14,7 @@ use crate::settings::setting::{self, CONFIG, Setting};
 /// unset.
 pub(super) struct Environment {
     program: String,
-    variables: BTreeMap<String, OsString>,
+    variables: Variables,
 }
 
 /// Returns the name of the variable for a flag of `program`, such as `ORDERS_NODE_HEARTBEAT`.
@@ -23,15 +25,9 @@ pub(super) fn variable(program: &str, flag: &str) -> String {
 
 impl Environment {
     pub(super) fn new(program: &str, all: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
-        let prefix = variable(program, "");
-        let own = all.into_iter().filter_map(|(name, value)| {
-            let name = name.into_string().ok()?;
-            let is_set = !value.to_string_lossy().trim().is_empty();
-            (name.starts_with(&prefix) && is_set).then_some((name, value))
-        });
         Self {
             program: program.to_owned(),
-            variables: own.collect(),
+            variables: Variables::new(all),
         }
     }
 
@@ -42,31 +38,15 @@ impl Environment {
     }
 
     /// Returns the settings of `command`. An error names the variable.
-    ///
-    /// Other variables with the program's prefix are ignored, because Kubernetes sets some for each
-    /// service. But a name that is almost that of a setting is an error: the setting might have
-    /// protected a port.
     pub(super) fn settings(&self, command: &Command) -> Result<Vec<Setting>, String> {
-        let mut known = BTreeMap::from([(variable(&self.program, CONFIG), None)]);
-        for (long, flag) in setting::flags(command) {
-            for name in flag.get_all_aliases().into_iter().flatten().chain([long]) {
-                known.insert(variable(&self.program, name), Some(flag));
-            }
-        }
+        let flags = self.flags(command);
         let mut settings: Vec<Setting> = Vec::new();
-        for (name, value) in &self.variables {
-            let flag = match known.get(name) {
-                Some(Some(flag)) => flag,
-                Some(None) => continue,
-                None => match known.keys().find(|known| self.is_misspelt(name, known)) {
-                    Some(meant) => {
-                        return Err(format!("{name} is no setting; did you mean {meant}?"));
-                    }
-                    None => continue,
-                },
+        for (name, value) in self.select(command)?.settings {
+            let Some(flag) = flags.get(name).filter(|flag| !setting::is_config(flag)) else {
+                continue;
             };
             let value = value.to_str().ok_or(format!("{name} is not UTF-8"))?;
-            let setting = Setting::new(flag, name.clone(), vec![value.trim().to_owned()])?;
+            let setting = Setting::new(flag, name.to_owned(), vec![value.trim().to_owned()])?;
             if let Some(other) = settings.iter().find(|it| it.name() == setting.name()) {
                 return Err(format!("{name} and {} are the same setting", other.origin));
             }
@@ -75,10 +55,44 @@ impl Environment {
         Ok(settings)
     }
 
-    /// Returns whether `name` differs from `known` by one character. A setting of a single word,
-    /// such as `ID`, is that close to too many other names.
-    fn is_misspelt(&self, name: &str, known: &str) -> bool {
-        let has_several_words = known[variable(&self.program, "").len()..].contains('_');
-        has_several_words && strsim::damerau_levenshtein(name, known) == 1
+    /// Refuses a setting of `command` whose flag is not on the command line `given`, which belongs
+    /// to a subcommand that reads no variables.
+    pub(super) fn refuse_unread(
+        &self,
+        command: &Command,
+        given: &ArgMatches,
+    ) -> Result<(), String> {
+        let flags = self.flags(command);
+        let is_given = |flag: &&Arg| {
+            let id = given.ids().find(|id| *id == flag.get_id());
+            id.and_then(|id| given.value_source(id.as_str())) == Some(ValueSource::CommandLine)
+        };
+        let mut names = self.select(command)?.settings.into_iter().map(|it| it.0);
+        match names.find(|name| !flags.get(*name).is_some_and(is_given)) {
+            Some(name) => Err(format!(
+                "only the subcommand `{}` reads {name}; use that subcommand, or replace the variable with its flag",
+                command.get_name()
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the variables with the program's prefix. A name that is nearly a setting of
+    /// `command` is an error.
+    pub(super) fn select(&self, command: &Command) -> Result<Selection<'_>, String> {
+        let known: Vec<_> = self.flags(command).into_keys().collect();
+        self.variables.select(&variable(&self.program, ""), &known)
+    }
+
+    /// Returns the settings of `command` and its `--config`, by the names of their variables.
+    fn flags<'a>(&self, command: &'a Command) -> BTreeMap<String, &'a Arg> {
+        let config = command.get_arguments().find(|it| setting::is_config(it));
+        let mut flags = BTreeMap::new();
+        for (long, flag) in setting::flags(command).chain(config.map(|flag| (CONFIG, flag))) {
+            for name in flag.get_all_aliases().into_iter().flatten().chain([long]) {
+                flags.insert(variable(&self.program, name), flag);
+            }
+        }
+        flags
     }
 }

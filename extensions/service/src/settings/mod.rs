@@ -59,7 +59,8 @@ pub fn configurable(command: Command, program: &str) -> Command {
 
 /// Parses `words`, which begin with the program's name. A [`configurable`] command also gets the
 /// settings from the environment and from its file. The names of the variables begin with
-/// `program`, in capitals.
+/// `program`, in capitals. A name that is [nearly a setting](quorate_program::variables) is an
+/// error.
 pub fn parse(
     root: Command,
     program: &str,
@@ -67,6 +68,25 @@ pub fn parse(
 ) -> Result<ArgMatches, clap::Error> {
     let words = words.into_iter().map(Into::into).collect();
     parse_in(root, &Environment::new(program, env::vars_os()), words)
+}
+
+/// Returns a warning about each variable that begins with `program`, but is no setting of the
+/// [`configurable`] `command`. Log the warnings once [`parse`] has selected the format of the log.
+pub fn warnings(command: &Command, program: &str) -> Vec<String> {
+    let environment = Environment::new(program, env::vars_os());
+    let selection = environment.select(command).unwrap_or_default();
+    selection.warnings.iter().map(|it| printable(it)).collect()
+}
+
+/// Refuses the variables of the [`configurable`] `command`, for another subcommand that runs a
+/// member but reads only its flags. A variable whose flag is in `given` is allowed.
+pub fn refuse_unread(
+    command: &Command,
+    program: &str,
+    given: &ArgMatches,
+) -> Result<(), clap::Error> {
+    let environment = Environment::new(program, env::vars_os());
+    environment.refuse_unread(command, given).map_err(invalid)
 }
 
 fn parse_in(

@@ -16,6 +16,8 @@ fn serve() -> Command {
     let command = MemberOptions::augment_args(Command::new("serve"));
     // The flags of a service may have aliases.
     let command = command.mut_arg("zone", |flag| flag.alias("region"));
+    let port = Arg::new("port").long("port");
+    let command = command.arg(port.value_parser(value_parser!(u16)));
     configurable(command.args(Configs::default().flags()), "my-shop")
 }
 
@@ -171,6 +173,15 @@ fn mistake_in_variable_fails_with_its_name() {
             ("MY_SHOP_SECRETFILE", "s"),
             "did you mean MY_SHOP_SECRET_FILE?",
         ),
+        (
+            ("MY_SHOP_CLIENT_CA_FILE", "ca.pem"),
+            "did you mean MY_SHOP_CLIENT_CA?",
+        ),
+        (
+            ("MY_SHOP_CLIENT_SECRET", "s"),
+            "did you mean MY_SHOP_CLIENT_SECRET_FILE?",
+        ),
+        (("MY_SHOP_CONFIG_FILE", "f"), "did you mean MY_SHOP_CONFIG?"),
         (("MY_SHOP_REGION", "b"), "are the same setting"),
     ] {
         let message = read(FILE, &[variable, ("MY_SHOP_ZONE", "a")], &[]).unwrap_err();

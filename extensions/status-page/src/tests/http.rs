@@ -67,6 +67,27 @@ fn health_and_readiness_are_distinct() {
 }
 
 #[test]
+fn page_of_other_site_is_refused_but_may_link() {
+    let runtime = Runtime::new().unwrap();
+    let config = StatusPageConfig::default();
+    let page = open(&runtime, any_port(), config, fake_node(leader()));
+    for (headers, expected) in [
+        ("Origin: http://other.test", "403"),
+        ("Sec-Fetch-Site: cross-site\r\nSec-Fetch-Dest: image", "403"),
+        (
+            "Sec-Fetch-Site: same-site\r\nSec-Fetch-Dest: document",
+            "200",
+        ),
+        ("Origin: http://localhost", "200"),
+    ] {
+        let request = format!("GET /status.json HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n\r\n");
+        let response = send(page.local_addr(), &request);
+        assert_eq!(code(&response), expected, "{headers}");
+        assert!(!response.contains("access-control"), "{response}");
+    }
+}
+
+#[test]
 fn request_with_wrong_host_or_method_is_rejected() {
     let runtime = Runtime::new().unwrap();
     let config = StatusPageConfig::default().hosts(vec!["orders-1.example.com".to_owned()]);
@@ -125,9 +146,7 @@ fn request_with_wrong_host_or_method_is_rejected() {
     );
 
     for method in ["POST", "PUT", "DELETE", "OPTIONS"] {
-        let response = from(&format!(
-            "{method} / HTTP/1.1\r\nHost: localhost\r\nOrigin: http://evil.example"
-        ));
+        let response = from(&format!("{method} / HTTP/1.1\r\nHost: localhost"));
         assert_eq!(code(&response), "405", "{method}");
         assert!(
             !response.to_lowercase().contains("access-control"),

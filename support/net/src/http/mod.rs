@@ -1,6 +1,8 @@
 //! The HTTP port. [`serve_port`] accepts connections until the port stops, and
-//! [`serve_connection`] serves HTTP/1 on a connection, within [`HttpLimits`].
+//! [`serve_connection`] serves HTTP/1 on a connection, within [`HttpLimits`]. Each port checks its
+//! requests with a [`SiteRule`].
 
+mod site_rule;
 mod write_timeout;
 
 use std::convert::Infallible;
@@ -19,6 +21,7 @@ use tokio::time::timeout;
 
 use crate::byte_stream::ByteStream;
 use crate::port::{AcceptLoop, Admission};
+pub use site_rule::{Hosts, SiteRefusal, SiteRule, lists_origin};
 use write_timeout::WriteTimeout;
 
 /// The longest idle timeout. hyper panics if a deadline overflows.

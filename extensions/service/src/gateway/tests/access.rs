@@ -96,6 +96,19 @@ async fn web_page_of_other_origin_or_host_cannot_send_command() {
 }
 
 #[tokio::test]
+async fn own_page_behind_proxy_that_replaces_host_sends_command() {
+    let member = start(ClientAccess::default()).await;
+    let proxied = "Host: 127.0.0.1:8000\r\nOrigin: https://shop.test\r\n";
+    let marked = format!("{proxied}Sec-Fetch-Site: same-origin\r\n");
+    assert_eq!(add(&member, &marked).await.total(), 1);
+    let refused = add(&member, proxied).await;
+    assert_eq!(refused.refusal(), (403, "cross_origin"));
+    for part in ["127.0.0.1:8000", "https://shop.test", "proxy"] {
+        assert!(refused.json.to_string().contains(part), "{}", refused.json);
+    }
+}
+
+#[tokio::test]
 async fn tls_is_required_and_certificate_grants_its_permission() {
     let [servers, readers, writers] = ["servers", "readers", "writers"].map(Authority::named);
     let [certificate, key] = servers.issue(&["localhost"]);
