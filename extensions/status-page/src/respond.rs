@@ -196,8 +196,8 @@ impl Responder {
     }
 }
 
-/// Checks the host, the origin, the method and the password of a request. Returns whether the client
-/// may read more than health and readiness, or the refusal.
+/// Checks the host, the origin, the method and the password of a request. Returns whether the
+/// client may read more than health and readiness, or the refusal.
 pub(crate) fn check_request<B>(
     request: &Request<B>,
     from: Option<SocketAddr>,

@@ -44,7 +44,7 @@ pub fn try_match(
     try_match_in(command, &Variables::new(env::vars_os()), words)
 }
 
-/// Parses `words`, and checks the names of `variables`. clap itself reads the values of this process.
+/// Parses `words`, and checks the names of `variables`. clap reads the values from the process.
 pub(crate) fn try_match_in(
     command: Command,
     variables: &Variables,

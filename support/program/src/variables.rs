@@ -51,8 +51,8 @@ impl Variables {
         self.0.get(name)
     }
 
-    /// Returns the variables that begin with `prefix`, such as `ORDERS_`. `known` has the full names
-    /// of the settings.
+    /// Returns the variables that begin with `prefix`, such as `ORDERS_`. `known` has the full
+    /// names of the settings.
     ///
     /// # Errors
     /// A message that names a variable, and the settings that it is close to.

@@ -44,7 +44,10 @@ async fn http_request(
     request: &str,
 ) -> io::Result<String> {
     stream
-        .write_all(format!("{request} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").as_bytes())
+        .write_all(
+            format!("{request} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+                .as_bytes(),
+        )
         .await?;
     let mut response = String::new();
     stream.read_to_string(&mut response).await?;

@@ -34,7 +34,7 @@ pub enum Hosts<'a> {
     Any,
 }
 
-/// The reason why a [`SiteRule`] refuses a request. The port adds the remedy, which names its flags.
+/// The reason why a [`SiteRule`] refuses a request. The port adds the remedy.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum SiteRefusal {
     /// The request names a host that is not allowed.
