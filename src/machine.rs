@@ -64,6 +64,6 @@ pub use quorate_consensus_api::Json;
 pub use quorate_consensus_api::Protobuf;
 #[doc(inline)]
 pub use quorate_consensus_api::{
-    Failure, Index, LogTime, Member, Payload, PayloadError, Raw, SerdeForm, SerdePayload,
-    SerdeSnapshot, SessionId, Snapshot, TypeSchema,
+    DecodeBudget, DecodeLimit, Failure, Index, LogTime, Member, Payload, PayloadError, Raw,
+    SerdeForm, SerdePayload, SerdeSnapshot, SessionId, Snapshot, TypeSchema,
 };

@@ -135,7 +135,7 @@ pub use primitives::identity::{
 pub use primitives::position::{ApplyContext, Generation, Index};
 pub use primitives::prng::Prng;
 pub use primitives::time::{Clock, LogTime, Time, Timer, UnhashedTime, WallInterval};
-pub use quorate_serde_check::TypeSchema;
+pub use quorate_serde_check::{DecodeBudget, DecodeLimit, TypeSchema};
 pub use record::RecordError;
 pub use state_machine::member::Member;
 pub use state_machine::outbox::Outbox;

@@ -8,11 +8,11 @@ use quorate_serde_check::round_trip::Format;
 use quorate_serde_check::round_trip::fingerprint::fingerprint;
 use quorate_serde_check::round_trip::mismatch::{CheckError, Mismatch, refusal};
 use quorate_serde_check::round_trip::schema::Schema;
-use quorate_serde_check::{PayloadSchema, TypeSchema};
+use quorate_serde_check::{DecodeBudget, PayloadSchema, TypeSchema};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::encoding::payload::too_large;
+use crate::encoding::payload::{decode_error, too_large};
 use crate::encoding::serde_snapshot::{StateFormat, write_checked};
 use crate::record::BODY_BYTES_MAX;
 use crate::{Failure, Payload, PayloadError, SerdeForm};
@@ -111,6 +111,14 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for J
         serde_json::from_slice(&bytes)
             .map(Self)
             .map_err(|error| PayloadError(error.to_string()))
+    }
+
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        let failed = |error| decode_error(&error, budget);
+        let mut input = serde_json::Deserializer::from_slice(&bytes);
+        let value = budget.deserialize(&mut input).map_err(failed)?;
+        input.end().map_err(failed)?;
+        Ok(Self(value))
     }
 
     fn type_schema() -> TypeSchema {

@@ -3,6 +3,7 @@
 
 use std::any::type_name;
 use std::cell::Cell;
+use std::fmt::Display;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use postcard::ser_flavors::Flavor;
@@ -12,7 +13,7 @@ use quorate_serde_check::round_trip::mismatch::{
 };
 use quorate_serde_check::round_trip::schema::Schema;
 use quorate_serde_check::round_trip::{Format, checker};
-use quorate_serde_check::{PayloadSchema, TypeSchema};
+use quorate_serde_check::{DecodeBudget, PayloadSchema, TypeSchema};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -28,8 +29,8 @@ use crate::record::BODY_BYTES_MAX;
 /// Encoding rejects a value that would decode as a different value, for example because of
 /// `skip_serializing_if` or a skipped variant.
 ///
-/// The bytes may come from a client, so a recursive type must limit its nesting depth. A value that
-/// is nested deeper than the stack allows crashes every node that decodes it.
+/// The bytes may come from a client, so a node decodes a new command or query within a
+/// [`DecodeBudget`]. If you decode [`Raw`] bytes yourself, you must limit their depth and size.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` cannot travel through the log",
     note = "derive `serde::Serialize` and `serde::Deserialize` for it, or use `Raw` and encode it yourself"
@@ -48,27 +49,43 @@ pub trait Payload: Sized + Send + 'static {
     /// Returns a [`PayloadError`] if `bytes` is not a valid encoding.
     fn decode(bytes: Bytes) -> Result<Self, PayloadError>;
 
+    /// Decodes a new command or query within `budget`. The entries of a log are decoded with
+    /// [`decode`](Self::decode), so that they apply whatever the limits are.
+    ///
+    /// The default has no limits. A wrapper of another payload must forward this method.
+    ///
+    /// # Errors
+    /// As `decode`, and if the value exceeds a limit, which [`DecodeBudget::exceeded`] returns.
+    fn decode_limited(bytes: Bytes, _budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        Self::decode(bytes)
+    }
+
     /// Encodes the value and checks that it decodes again. [`Raw`] returns its bytes without a
     /// copy.
     ///
     /// # Errors
     /// Returns a [`PayloadError`] if the value cannot be encoded, or its encoding does not decode.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
-        // Taken out of the thread-local, because `encode` is the user's code and may call this
-        // function again.
-        let mut buffer = ENCODE_BUFFER.take();
-        if buffer.capacity() < BUFFER_BYTES_MIN {
-            buffer.reserve(BUFFER_BYTES);
-        }
-        let encoded = self.encode(&mut buffer);
-        let bytes = buffer.split().freeze();
-        ENCODE_BUFFER.set(buffer);
-        encoded?;
-        let unreadable = |PayloadError(cause)| {
-            PayloadError(format!("the command does not decode again: {cause}"))
-        };
+        let bytes = encode_in_buffer(self)?;
         Self::decode(bytes.clone()).map_err(unreadable)?;
         Ok(bytes)
+    }
+
+    /// Encodes a new command like [`into_bytes`](Self::into_bytes), and checks it with
+    /// [`decode_limited`](Self::decode_limited). Keep the default.
+    ///
+    /// # Errors
+    /// As `into_bytes`, and if the value exceeds a limit.
+    fn into_limited_bytes(self) -> Result<Bytes, PayloadError> {
+        let bytes = encode_in_buffer(self)?;
+        let budget = DecodeBudget::new(bytes.len());
+        match Self::decode_limited(bytes.clone(), &budget) {
+            Ok(_) => Ok(bytes),
+            Err(error) if budget.exceeded().is_some() => Err(PayloadError(format!(
+                "the command exceeds a limit: {error}"
+            ))),
+            Err(error) => Err(unreadable(error)),
+        }
     }
 
     /// Encodes and decodes the value, and compares the result with the value wherever the encoding
@@ -108,6 +125,41 @@ thread_local! {
     static ENCODE_BUFFER: Cell<BytesMut> = Cell::new(BytesMut::new());
 }
 
+/// Encodes `value` into [`ENCODE_BUFFER`], and drops it before the caller decodes a copy.
+#[inline]
+fn encode_in_buffer(value: impl Payload) -> Result<Bytes, PayloadError> {
+    // Taken out of the thread-local, because `encode` is the user's code and may call this function
+    // again.
+    let mut buffer = ENCODE_BUFFER.take();
+    if buffer.capacity() < BUFFER_BYTES_MIN {
+        buffer.reserve(BUFFER_BYTES);
+    }
+    let encoded = value.encode(&mut buffer);
+    let bytes = buffer.split().freeze();
+    ENCODE_BUFFER.set(buffer);
+    encoded.map(|()| bytes)
+}
+
+#[cold]
+fn unreadable(PayloadError(cause): PayloadError) -> PayloadError {
+    PayloadError(format!("the command does not decode again: {cause}"))
+}
+
+/// Returns the error of a decoder that had `budget`. Formats drop or change the text of an exceeded
+/// limit, so it comes from the budget.
+#[cold]
+pub(crate) fn decode_error(error: &dyn Display, budget: &DecodeBudget) -> PayloadError {
+    PayloadError(match budget.exceeded() {
+        Some(limit) => format!("{limit}; {}", limit.remedy()),
+        None => error.to_string(),
+    })
+}
+
+#[cold]
+fn left_over(rest: &[u8]) -> PayloadError {
+    PayloadError(format!("{} bytes are left over", rest.len()))
+}
+
 /// The error for a value that could not be encoded or decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
@@ -132,8 +184,18 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
         match postcard::take_from_bytes(&bytes) {
             Ok((value, [])) => Ok(value),
-            Ok((_, rest)) => Err(PayloadError(format!("{} bytes are left over", rest.len()))),
+            Ok((_, rest)) => Err(left_over(rest)),
             Err(error) => Err(PayloadError(error.to_string())),
+        }
+    }
+
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        let failed = |error| decode_error(&error, budget);
+        let mut input = postcard::Deserializer::from_bytes(&bytes);
+        let value = budget.deserialize(&mut input).map_err(failed)?;
+        match input.finalize().map_err(failed)? {
+            [] => Ok(value),
+            rest => Err(left_over(rest)),
         }
     }
 
@@ -238,6 +300,10 @@ impl Payload for Raw {
     }
 
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
+        Ok(self.0)
+    }
+
+    fn into_limited_bytes(self) -> Result<Bytes, PayloadError> {
         Ok(self.0)
     }
 }

@@ -5,10 +5,11 @@ use std::io::{self, Read, Write};
 
 use bytes::{Bytes, BytesMut};
 use prost::{DecodeError, Message};
-use quorate_serde_check::TypeSchema;
 use quorate_serde_check::round_trip::mismatch::refusal;
+use quorate_serde_check::{DecodeBudget, TypeSchema};
 
-use crate::encoding::payload::too_large;
+use crate::encoding::payload::{decode_error, too_large};
+use crate::encoding::protobuf_meter::MeteredInput;
 use crate::encoding::serde_snapshot::StateFormat;
 use crate::record::BODY_BYTES_MAX;
 use crate::state_machine::canonical::{Canonical, digest_in_any_order};
@@ -50,6 +51,17 @@ impl<T: Message + Default + 'static> Payload for Protobuf<T> {
         T::decode(bytes)
             .map(Self)
             .map_err(|error| PayloadError(error.to_string()))
+    }
+
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        let decoded = T::decode(MeteredInput::new(bytes, budget));
+        // The input ends at the limit, which may leave a valid message.
+        if let Some(limit) = budget.exceeded() {
+            return Err(decode_error(&limit, budget));
+        }
+        decoded
+            .map(Self)
+            .map_err(|error| decode_error(&error, budget))
     }
 
     fn type_schema() -> TypeSchema {

@@ -1,7 +1,7 @@
 //! [`Request`]: a command, a query or a step, as the router and the replicas see it.
 
 use bytes::Bytes;
-use quorate_consensus_api::{Index, Payload, PayloadError, Raw, StateMachine};
+use quorate_consensus_api::{DecodeBudget, Index, Payload, PayloadError, Raw, StateMachine};
 use quorate_node::ReadLevel;
 use quorate_node::internal::NodeInternals;
 
@@ -25,7 +25,13 @@ pub(crate) trait Request: Sized + Send {
     /// Whether concurrent requests of this type need their order on the way to another host.
     const ORDER: Order = Order::Any;
 
-    fn decode(bytes: Bytes) -> Result<Self, PayloadError>;
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError>;
+
+    /// Decodes the request within a budget of its own.
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        let budget = DecodeBudget::new(bytes.len());
+        Self::decode_limited(bytes, &budget)
+    }
 
     /// Returns the partition of the request's first key, or `None` if it has no key.
     fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry>;
@@ -63,8 +69,8 @@ impl<S: Partition> Request for Command<S> {
 
     const IS_COMMAND: bool = true;
 
-    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        ShardCommand::decode(bytes).map(Self)
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        ShardCommand::decode_limited(bytes, budget).map(Self)
     }
 
     fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
@@ -105,9 +111,9 @@ impl<S: Partition> Request for OnceCommand<S> {
 
     const IS_COMMAND: bool = true;
 
-    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
         if is_once(&bytes) {
-            Command::decode(bytes).map(Self)
+            Command::decode_limited(bytes, budget).map(Self)
         } else {
             Err(unknown_kind())
         }
@@ -149,8 +155,8 @@ impl<S: Partition> Request for Query<S> {
 
     const IS_COMMAND: bool = false;
 
-    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        ShardQuery::decode(bytes).map(Self)
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        ShardQuery::decode_limited(bytes, budget).map(Self)
     }
 
     fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
@@ -193,7 +199,7 @@ impl Request for EncodedStep {
     // A group accepts the chunks of a split only in their order.
     const ORDER: Order = Order::Kept;
 
-    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+    fn decode_limited(bytes: Bytes, _: &DecodeBudget) -> Result<Self, PayloadError> {
         Ok(Self(bytes))
     }
 

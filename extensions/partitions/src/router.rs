@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join};
-use quorate_consensus_api::{GroupId, NodeId, Payload, Time};
+use quorate_consensus_api::{DecodeBudget, GroupId, NodeId, Payload, Time};
 use quorate_lock::lock;
-use quorate_node::internal::INTERNAL_COMMAND;
+use quorate_node::internal::{INTERNAL_COMMAND, NodeInternals};
 use quorate_retry::{Backoff, FailureKind, Retry, RetrySafety};
 
 use crate::context::HostContext;
@@ -144,10 +144,20 @@ impl Router {
         bytes: &Bytes,
         deadline: Time,
     ) -> Attempt<R::Output> {
-        let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
-        if sender == Sender::RemoteClient && request.is_internal_command() {
-            return Err(Error::refused(INTERNAL_COMMAND).into());
-        }
+        let budget = DecodeBudget::new(bytes.len());
+        let request = R::decode_limited(bytes.clone(), &budget).map_err(Error::unreadable)?;
+        let _permit = match sender {
+            Sender::Service => None,
+            Sender::RemoteClient if request.is_internal_command() => {
+                return Err(Error::refused(INTERNAL_COMMAND).into());
+            }
+            Sender::RemoteClient => {
+                // Every host has one replica of the map, so its limit covers all partitions.
+                let replica = self.context.map_replica();
+                let reserved = replica.reserve_decoded(budget.decoded_bytes());
+                Some(reserved.map_err(Error::from)?)
+            }
+        };
         let partition = request
             .partition(map)
             .ok_or_else(|| Error::refused("the request names no key"))?;

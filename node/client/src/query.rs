@@ -3,8 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use quorate_consensus_api::{Error, Payload, Queryable};
-use quorate_node::internal::{NodeInternals, OTHER_TYPES};
+use quorate_consensus_api::{Error, Queryable};
+use quorate_node::internal::{NodeInternals, decode_request};
 use quorate_node::{Node, ReadLevel};
 
 use crate::panics::log_panic;
@@ -19,11 +19,11 @@ pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     query: Bytes,
     keep: impl FnOnce(Bytes) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let query = S::Query::decode(query).map_err(|error| Error::Refused {
-        reason: format!("the query does not decode: {error}; {OTHER_TYPES}"),
-    })?;
+    let (query, decoded_bytes) = decode_request("query", query)?;
+    let permit = node.reserve_decoded(decoded_bytes)?;
     // The node would catch a panic too, but would not log it.
     let read = |machine: &S, query| {
+        let _permit = permit;
         catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)))
     };
     node.query_with(level, query, read)

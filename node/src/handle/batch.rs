@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::{Commands, Error, Payload, PayloadError, StateMachine};
+use quorate_consensus_api::{Commands, DecodeBudget, Error, Payload, PayloadError, StateMachine};
 
 use crate::handle::request::Request;
 use crate::handle::{Encoded, Node};
@@ -85,13 +85,18 @@ impl<S: StateMachine, D> Node<S, D> {
             version = version.max(S::version_needed(&command));
         }
         let commands = trimmed(body);
+        // The commands share a budget, because a state machine may hold all of them at once.
+        let budget = DecodeBudget::new(commands.len());
         // A committed command that does not decode would stop every node that applies it.
         for command in Commands::new(count, commands.clone()) {
             let decoded = command.map_err(|error| error.to_string());
-            let decoded = decoded
-                .and_then(|bytes| S::Command::decode(bytes).map_err(|error| error.to_string()));
-            decoded
-                .map_err(|error| refused(format!("a command does not decode again: {error}")))?;
+            let decoded = decoded.and_then(|bytes| {
+                S::Command::decode_limited(bytes, &budget).map_err(|error| error.to_string())
+            });
+            decoded.map_err(|error| match budget.exceeded() {
+                Some(_) => refused(format!("the batch exceeds a limit: {error}")),
+                None => refused(format!("a command does not decode again: {error}")),
+            })?;
         }
         Ok((
             count,

@@ -7,7 +7,7 @@
 use std::any::Any;
 
 use bytes::Bytes;
-use quorate_consensus_api::{Error, Index, SessionOp, StateMachine};
+use quorate_consensus_api::{Error, Index, Payload, SessionOp, StateMachine};
 use quorate_replica::ReadLevel;
 use tokio::sync::oneshot;
 
@@ -34,7 +34,8 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> Result<(Index, S::Response), Error> {
-        let Encoded { bytes, version } = self.encode(command)?;
+        // The command comes from the state, so a refusal for its decoded size would repeat forever.
+        let Encoded { bytes, version } = self.encode_with(command, Payload::into_bytes)?;
         if !self.shared.is_agreed(version) {
             self.shared.wait_until_agreed(version).await?;
         }

@@ -7,6 +7,7 @@ pub(crate) mod budget;
 pub(crate) mod changes;
 mod comparison;
 pub(crate) mod completion;
+pub(crate) mod decoding;
 pub(crate) mod erased;
 pub(crate) mod health;
 pub(crate) mod host_budget;
@@ -36,7 +37,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{Either, ready, select};
-use quorate_consensus_api::{ClusterName, Error, Index, NodeId, Payload, SessionOp, StateMachine};
+use quorate_consensus_api::{
+    ClusterName, Error, Index, NodeId, Payload, PayloadError, SessionOp, StateMachine,
+};
 use quorate_replica::internal::{InternalRequest, NODE_STOPPED, SessionIdKind, UpgradeInternals};
 use quorate_replica::{ReadLevel, SessionAnswer};
 use tokio::sync::oneshot;
@@ -474,10 +477,18 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     fn encode(&self, command: S::Command) -> Result<Encoded, Error> {
+        self.encode_with(command, Payload::into_limited_bytes)
+    }
+
+    fn encode_with(
+        &self,
+        command: S::Command,
+        into_bytes: impl FnOnce(S::Command) -> Result<Bytes, PayloadError>,
+    ) -> Result<Encoded, Error> {
         let version = S::version_needed(&command);
         // A committed command that does not decode would stop every node, at every start. So reject
         // it here.
-        let bytes = command.into_bytes().map_err(|error| Error::Refused {
+        let bytes = into_bytes(command).map_err(|error| Error::Refused {
             reason: error.to_string(),
         });
         Ok(Encoded {

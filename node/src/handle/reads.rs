@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::handle::Node;
 use crate::handle::completion::{Completion, Response};
+use crate::handle::decoding::DecodedPermit;
 use crate::handle::request::Request;
 use crate::handle::shared::NodeShared;
 use crate::handle::ticket::ReadFn;
@@ -119,6 +120,14 @@ impl<S: StateMachine, D> Node<S, D> {
             Either::Left(evaluate) => self.evaluate_on_pool(deadline, evaluate).await,
             Either::Right(answer) => Ok(answer),
         }
+    }
+
+    /// Reserves the memory of a client's request that waits with a decoded size of `bytes`.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] if other requests hold the memory.
+    pub(crate) fn reserve_decoded(&self, bytes: usize) -> Result<DecodedPermit, Error> {
+        self.shared().decoded.reserve(bytes)
     }
 
     /// Runs blocking `work` on the pool for reads, which a simulator runs deterministically.

@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::executable::executable_digest;
 use crate::handle::budget::{Budget, WaitToken};
+use crate::handle::decoding::{DecodedMemory, decode_request};
 use crate::handle::request::Request;
 use crate::handle::shared_status::SharedStatus;
 use crate::metrics::Latencies;
@@ -40,6 +41,7 @@ pub(crate) struct NodeShared {
     pub(crate) snapshots: Weak<dyn SnapshotStorage>,
     requests: UnboundedSender<Request>,
     budget: Arc<Budget<Request>>,
+    pub(crate) decoded: DecodedMemory,
     pub(crate) request_bytes_max: usize,
     pub(crate) command_bytes_max: usize,
     pub(crate) batch_bytes_max: usize,
@@ -99,19 +101,15 @@ impl ServiceType {
 pub const INTERNAL_COMMAND: &str =
     "the command is internal, so only the service itself may propose it";
 
-/// The remedy for a command or query that does not decode.
-pub const OTHER_TYPES: &str =
-    "check that the node's program is as new as the client's, and has the same types";
-
-/// Refuses a command that does not decode, or that is internal. Returns the version that the
-/// command needs.
+/// Refuses a command that does not decode within the limits, or that is internal. Returns the
+/// version that the command needs.
 fn check_command<S: StateMachine>(command: Bytes) -> Result<u32, Error> {
-    let reason = match S::Command::decode(command) {
-        Ok(command) if S::is_internal_command(&command) => INTERNAL_COMMAND.to_owned(),
-        Ok(command) => return Ok(S::version_needed(&command)),
-        Err(error) => format!("the command does not decode: {error}; {OTHER_TYPES}"),
-    };
-    Err(Error::Refused { reason })
+    let (command, _) = decode_request("command", command)?;
+    if S::is_internal_command(&command) {
+        let reason = INTERNAL_COMMAND.to_owned();
+        return Err(Error::Refused { reason });
+    }
+    Ok(S::version_needed(&command))
 }
 
 /// The sending end of a node's request channel, with the budget that limits it.
@@ -151,6 +149,7 @@ impl NodeShared {
             snapshots,
             requests: sender.requests,
             budget: sender.budget,
+            decoded: DecodedMemory::new(),
             request_bytes_max: config.request_bytes_max,
             command_bytes_max: config.command_bytes_max,
             batch_bytes_max: config.batch_bytes_max(),

@@ -14,7 +14,8 @@ use quorate_replica::internal::{ArchiveProgress, ArchiveReport, Marker};
 use quorate_replica::internal_methods;
 
 use super::{
-    AnyNode, ArchiveSource, ArchiveTail, Continuation, History, LogPosition, MetricFamily,
+    AnyNode, ArchiveSource, ArchiveTail, Continuation, DecodedPermit, History, LogPosition,
+    MetricFamily,
 };
 use crate::{
     BackupInfo, Builder, DiskStateMachine, EngineKind, GroupBuilder, Host, HostBuilder, NewCluster,
@@ -68,6 +69,7 @@ internal_methods! {
             query: S::Query,
             evaluate: impl FnOnce(&S, S::Query) -> A + Send + 'static,
         ) -> impl Future<Output = Result<A, Error>> where [S: Queryable];
+        fn reserve_decoded(self: &Self, bytes: usize) -> Result<DecodedPermit, Error>;
         fn run_blocking[A: Send + 'static](self: &Self, work: impl FnOnce() -> A + Send + 'static)
             -> impl Future<Output = Result<A, Error>>;
 

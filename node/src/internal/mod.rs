@@ -16,9 +16,10 @@ pub use self::methods::{
 };
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
+pub use crate::handle::decoding::{DecodedPermit, decode_request};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
-pub use crate::handle::shared::{INTERNAL_COMMAND, OTHER_TYPES};
+pub use crate::handle::shared::INTERNAL_COMMAND;
 pub use crate::host::bundle::{groups_in_bundle, is_bundle};
 #[cfg(feature = "prometheus")]
 pub use crate::metrics::exposition::Exposition;

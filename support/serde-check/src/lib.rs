@@ -5,6 +5,7 @@
 //! | [`round_trip`] | rejects a value that would not decode to the value that was encoded |
 //! | [`TypeSchema`] | lists the edits that a type has had since another program derived its schema |
 //! | [`PayloadSchema`] | tells whether two programs can decode each other's commands |
+//! | [`DecodeBudget`] | limits the depth and the decoded size of a value |
 //! | [`canonical`] | computes a digest that does not depend on hash order |
 //!
 //! The crate knows nothing of consensus. `quorate-consensus-api` uses it to encode commands and
@@ -29,9 +30,11 @@
 )]
 
 pub mod canonical;
+mod decode_budget;
 mod payload_schema;
 pub mod round_trip;
 mod type_schema;
 
+pub use decode_budget::{DecodeBudget, DecodeLimit};
 pub use payload_schema::{PayloadSchema, Reads};
 pub use type_schema::{Edit, EditKind, TypeSchema};

@@ -16,7 +16,7 @@ use quorate_consensus_api::internal::database::{
 use quorate_consensus_api::{
     ApplyContext, ClusterId, Failure, Index, LogTime, Member, Payload, PayloadError, StateMachine,
 };
-use quorate_serde_check::{PayloadSchema, TypeSchema};
+use quorate_serde_check::{DecodeBudget, PayloadSchema, TypeSchema};
 
 use super::Program;
 use super::drive::Drive;
@@ -44,16 +44,16 @@ impl<C: Payload> Payload for Tagged<C> {
     }
 
     fn decode(mut bytes: Bytes) -> Result<Self, PayloadError> {
-        let source = match (bytes.try_get_u8(), bytes.try_get_u64_le()) {
-            (Ok(0), Ok(request)) => Source::Request(request),
-            (Ok(1), Ok(due)) => Source::Timer(LogTime(due)),
-            (Ok(2), Ok(_)) => Source::Outbox,
-            (Ok(3), Ok(_)) => Source::Members,
-            _ => return Err(PayloadError("the command has no source".to_owned())),
-        };
         Ok(Self {
-            source,
+            source: take_source(&mut bytes)?,
             command: C::decode(bytes)?,
+        })
+    }
+
+    fn decode_limited(mut bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        Ok(Self {
+            source: take_source(&mut bytes)?,
+            command: C::decode_limited(bytes, budget)?,
         })
     }
 
@@ -68,6 +68,17 @@ impl<C: Payload> Payload for Tagged<C> {
     fn is_known_to(schema: &PayloadSchema, encoded: &[u8]) -> bool {
         let command = encoded.get(size_of::<u8>() + size_of::<u64>()..);
         command.is_none_or(|command| C::is_known_to(schema, command))
+    }
+}
+
+/// Removes the source from the start of an encoded [`Tagged`].
+fn take_source(bytes: &mut Bytes) -> Result<Source, PayloadError> {
+    match (bytes.try_get_u8(), bytes.try_get_u64_le()) {
+        (Ok(0), Ok(request)) => Ok(Source::Request(request)),
+        (Ok(1), Ok(due)) => Ok(Source::Timer(LogTime(due))),
+        (Ok(2), Ok(_)) => Ok(Source::Outbox),
+        (Ok(3), Ok(_)) => Ok(Source::Members),
+        _ => Err(PayloadError("the command has no source".to_owned())),
     }
 }
 

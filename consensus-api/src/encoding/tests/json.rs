@@ -29,6 +29,10 @@ where
         expected,
         "{value:?}: {written:?}"
     );
+    if let Some(bytes) = expected {
+        let limited = Json::<T>::decode_limited(bytes.into(), &DecodeBudget::new(0));
+        assert_eq!(limited, Ok(Json(value.clone())));
+    }
     encoded.err().map(|error| error.0)
 }
 

@@ -4,6 +4,7 @@
 mod attributes;
 #[cfg(feature = "json")]
 mod json;
+mod limits;
 #[cfg(feature = "protobuf")]
 mod protobuf;
 
@@ -18,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use self::attributes::*;
 use crate::encoding::serde_snapshot::write_checked;
-use crate::{NodeId, Payload, Prng, SerdeSnapshot, Snapshot};
+use crate::{DecodeBudget, NodeId, Payload, Prng, SerdeSnapshot, Snapshot};
 
 trait Value:
     Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send + 'static
@@ -52,6 +53,10 @@ fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
         expected,
         "{value:?}: {written:?}"
     );
+    if let Some(bytes) = expected {
+        let limited = T::decode_limited(bytes.into(), &DecodeBudget::new(0));
+        assert_eq!(limited.as_ref(), Ok(value));
+    }
     encoded.err().map(|error| error.0)
 }
 

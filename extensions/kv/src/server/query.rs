@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate::machine::{Payload, PayloadError};
+use quorate::machine::{DecodeBudget, Payload, PayloadError};
 use quorate::{Error, Node, Queryable, ReadLevel};
 use tokio::task::spawn_blocking;
 
@@ -45,12 +45,18 @@ impl Payload for TimedQuery {
         query.encode(out)
     }
 
-    fn decode(mut bytes: Bytes) -> Result<Self, PayloadError> {
+    /// No log holds a `TimedQuery`, so the limits always apply.
+    fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        let budget = DecodeBudget::new(bytes.len());
+        Self::decode_limited(bytes, &budget)
+    }
+
+    fn decode_limited(mut bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
         if bytes.first() != Some(&AT_LOG_TIME) {
-            return Query::decode(bytes).map(Self::AtWallTime);
+            return Query::decode_limited(bytes, budget).map(Self::AtWallTime);
         }
         bytes.advance(1);
-        Query::decode(bytes).map(Self::AtLogTime)
+        Query::decode_limited(bytes, budget).map(Self::AtLogTime)
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_client::Permission;
-use quorate_consensus_api::Payload;
+use quorate_consensus_api::{DecodeBudget, Payload};
 
 use crate::error::Error;
 use crate::partition::Partition;
@@ -68,13 +68,16 @@ pub(crate) trait AnyPolicy: Send + Sync {
 
 impl<S: Partition> AnyPolicy for Box<dyn ClientPolicy<S>> {
     fn permission(&self, command: Bytes) -> Permission {
-        S::Command::decode(command)
+        let budget = DecodeBudget::new(command.len());
+        S::Command::decode_limited(command, &budget)
             .map_or(Permission::Write, |command| (**self).permission(&command))
     }
 
     fn admit(&self, command: Bytes, granted: Permission) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async move {
-            let command = S::Command::decode(command).map_err(Error::unreadable)?;
+            let budget = DecodeBudget::new(command.len());
+            let command =
+                S::Command::decode_limited(command, &budget).map_err(Error::unreadable)?;
             let checked = (**self).check(&command, granted);
             checked.await?;
             encode_with_header(&[], &(**self).rewrite(command, granted)).map_err(Error::unreadable)

@@ -7,7 +7,7 @@
 //! decodes it as a [`ShardCommand`], and responds with a [`Reply`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::{Payload, PayloadError};
+use quorate_consensus_api::{DecodeBudget, Payload, PayloadError};
 use quorate_serde_check::{PayloadSchema, TypeSchema};
 
 use crate::error::Error;
@@ -39,6 +39,30 @@ impl<C: Payload> ShardCommand<C> {
             bytes: command_bytes(&command),
             kind: CommandKind::Command(command),
         }
+    }
+
+    fn decode_with(
+        bytes: Bytes,
+        decode_command: impl FnOnce(Bytes) -> Result<C, PayloadError>,
+        decode_step: impl FnOnce(Bytes) -> Result<ShardStep, PayloadError>,
+    ) -> Result<Self, PayloadError> {
+        let kind = match bytes.first() {
+            Some(&USER) => CommandKind::Command(decode_command(bytes.slice(1..))?),
+            Some(&STEP) => CommandKind::Step(decode_step(bytes.slice(1..))?),
+            Some(&ONCE) => {
+                let (id, rest) = postcard::take_from_bytes(&bytes[1..])
+                    .map_err(|error| PayloadError(error.to_string()))?;
+                CommandKind::ExactlyOnce(
+                    id,
+                    decode_command(bytes.slice(bytes.len() - rest.len()..))?,
+                )
+            }
+            _ => return Err(unknown_kind()),
+        };
+        Ok(Self {
+            bytes: Ok(bytes),
+            kind,
+        })
     }
 
     /// Returns the size of the encoding in bytes.
@@ -154,25 +178,25 @@ impl<C: Payload> Payload for ShardCommand<C> {
     }
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        let kind = match bytes.first() {
-            Some(&USER) => CommandKind::Command(C::decode(bytes.slice(1..))?),
-            Some(&STEP) => CommandKind::Step(ShardStep::decode(bytes.slice(1..))?),
-            Some(&ONCE) => {
-                let (id, rest) = postcard::take_from_bytes(&bytes[1..])
-                    .map_err(|error| PayloadError(error.to_string()))?;
-                CommandKind::ExactlyOnce(id, C::decode(bytes.slice(bytes.len() - rest.len()..))?)
-            }
-            _ => return Err(unknown_kind()),
-        };
-        Ok(Self {
-            bytes: Ok(bytes),
-            kind,
-        })
+        Self::decode_with(bytes, C::decode, ShardStep::decode)
+    }
+
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        Self::decode_with(
+            bytes,
+            |command| C::decode_limited(command, budget),
+            |step| ShardStep::decode_limited(step, budget),
+        )
     }
 
     /// Returns the stored bytes without a round-trip check, because a routed command was decoded
     /// from them.
     fn into_bytes(self) -> Result<Bytes, PayloadError> {
+        self.bytes
+    }
+
+    /// Returns the stored bytes, because the router has decoded them within the limits.
+    fn into_limited_bytes(self) -> Result<Bytes, PayloadError> {
         self.bytes
     }
 
@@ -219,13 +243,19 @@ impl<Q: Payload> Payload for ShardQuery<Q> {
         Ok(())
     }
 
+    /// No log holds a query, so the limits always apply.
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
+        let budget = DecodeBudget::new(bytes.len());
+        Self::decode_limited(bytes, &budget)
+    }
+
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
         let ((is_stale, span), rest) =
             postcard::take_from_bytes(&bytes).map_err(|error| PayloadError(error.to_string()))?;
         Ok(Self {
             is_stale,
             span,
-            query: Q::decode(bytes.slice(bytes.len() - rest.len()..))?,
+            query: Q::decode_limited(bytes.slice(bytes.len() - rest.len()..), budget)?,
         })
     }
 }

@@ -156,6 +156,16 @@ async fn internal_command_is_refused_only_from_remote_clients() {
     retry(async || partitions.propose(append(INTERNAL)).await.map(drop)).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn command_with_large_decoded_size_is_refused() {
+    let cluster = ListeningHosts::start(ClientAccess::default()).await;
+    let client = cluster.connect(ClientCredentials::default()).await.unwrap();
+    let keys = vec![Key::default(); (64 << 20) / size_of::<Key>() + 1];
+    let refused = client.propose(Append(keys, 1)).await;
+    assert_refused(refused, "67108864 bytes of memory");
+    assert_eq!(client.propose(Append(vec![Key::default()], 1)).await, Ok(0));
+}
+
 /// Each key has a counter: its writer appends 0, 1, 2 and so on, and each response must be the
 /// value itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

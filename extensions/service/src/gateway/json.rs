@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use axum::http::StatusCode;
 use bytes::Bytes;
 use quorate::internal::caught;
+use quorate::machine::DecodeBudget;
 use quorate_net::saved;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,17 +18,32 @@ use crate::finite;
 const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Parses a body in UTF-8, or in UTF-16 with a byte order mark. `subject` is "command" or "query".
-///
-/// `serde_json` refuses more than 127 levels of nesting, so a recursive type cannot overflow the
-/// stack, neither here nor on the members that decode it from the log.
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8], subject: &str) -> Result<T, GatewayError> {
+    parse_with_size(body, subject).map(|(value, _)| value)
+}
+
+/// Parses a body like [`parse`], and also returns the decoded size in bytes.
+pub(super) fn parse_with_size<T: DeserializeOwned>(
+    body: &[u8],
+    subject: &str,
+) -> Result<(T, usize), GatewayError> {
     let invalid = |cause| GatewayError::new(StatusCode::BAD_REQUEST, "invalid_json", cause);
     let Some(text) = saved::text(body) else {
         return Err(invalid("the body is not text".to_owned())
             .with_remedy("send JSON in UTF-8, without compression"));
     };
-    let parsed = caught(|| serde_json::from_str(&text))
-        .map_err(|message| GatewayError::panicked(&format!("parsing a {subject}"), &message))?;
+    let budget = DecodeBudget::new(body.len());
+    let parsed = caught(|| {
+        let mut input = serde_json::Deserializer::from_str(&text);
+        let value = budget.deserialize(&mut input)?;
+        input.end().map(|()| (value, budget.decoded_bytes()))
+    })
+    .map_err(|message| GatewayError::panicked(&format!("parsing a {subject}"), &message))?;
+    if let Some(limit) = budget.exceeded() {
+        let cause = format!("the {subject} exceeds a limit: {limit}");
+        let error = GatewayError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", cause);
+        return Err(error.with_remedy(limit.remedy()));
+    }
     parsed.map_err(|error| match error.classify() {
         Category::Data => invalid(format!("the JSON is no {subject} of this service: {error}"))
             .with_remedy(

@@ -20,7 +20,7 @@
 //! | connections with an authorized request | `connections_max`; as many others, of which the oldest is closed | 1,024 |
 //! | headers | fixed | 32 KiB |
 //! | a body | `command_bytes_max`, at least 64 KiB | 8 MiB |
-//! | nested arrays and objects | fixed | 127 |
+//! | the depth and the decoded size of a command or query | as on every port; see `docs/state-machine.md` | |
 //! | all bodies | `bytes_max` | 64 MiB |
 //! | a response, or a line of a stream | fixed | 64 MiB |
 //! | all unread responses over 64 KiB; all such lines | half of `answers_bytes_max` each, and one more response or line | 32 MiB |

@@ -155,16 +155,19 @@ async fn query<S: Servable>(
 ) -> Result<Response, GatewayError> {
     let Query(QueryParameters { level }) = Query::try_from_uri(&uri)?;
     let level = level.map_or(Ok(ReadLevel::Linearizable), |level| parse_level(&level))?;
-    let query = match json::parse(&body, "query") {
+    let query = match json::parse_with_size(&body, "query") {
         // The query `()` needs no body.
-        Err(error) if body.is_empty() => json::parse(b"null", "query").or(Err(error)),
+        Err(error) if body.is_empty() => json::parse_with_size(b"null", "query").or(Err(error)),
         parsed => parsed,
     };
-    let query = S::Query::from_serde(query?);
+    let (query, decoded_bytes) = query?;
+    let query = S::Query::from_serde(query);
+    let permit = requests.node.reserve_decoded(decoded_bytes)?;
     let responses = requests.responses.clone();
     // The node runs all waiting queries back to back. If this task reserved the budget, all their
     // answers would be in memory before the first reservation.
     let evaluate = move |state: &S, query| {
+        let _permit = permit;
         let answer = caught(|| state.query(query))
             .map_err(|message| GatewayError::panicked("a query", &message))?;
         let answer = answer.as_serde();

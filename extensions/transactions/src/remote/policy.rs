@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_client::Permission;
-use quorate_consensus_api::Payload;
+use quorate_consensus_api::{DecodeBudget, Payload};
 use quorate_partitions::{ClientPolicy, Error as RouteError};
 use serde::{Deserialize, Serialize};
 
@@ -183,8 +183,13 @@ impl ClientPolicy<Tablet> for TablePolicy {
     /// Serves a remote transaction that waits for a contended key in this host's queues.
     fn call(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, RouteError>> {
         Box::pin(async move {
-            let request = TurnRequest::decode(request).map_err(|error| RouteError::Refused {
-                reason: format!("the host does not know this request ({error}); upgrade the host"),
+            let budget = DecodeBudget::new(request.len());
+            let request = TurnRequest::decode_limited(request, &budget).map_err(|error| {
+                RouteError::Refused {
+                    reason: format!(
+                        "the host does not know this request ({error}); upgrade the host"
+                    ),
+                }
             })?;
             let response = self.0.coordinator().serve_turn_request(request).await;
             response

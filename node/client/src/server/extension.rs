@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_consensus_api::{Error, Payload};
+use quorate_consensus_api::{DecodeBudget, Error, Payload};
 
 use crate::protocol::extension::ExtensionRequest;
 use crate::protocol::message::{Reply, encode};
@@ -97,8 +97,12 @@ impl<E: Extension> ExtensionService<E> {
         let Call::Extension(request) = call else {
             return Err(NAMES_NO_GROUP.to_owned());
         };
-        let request = E::Request::decode(request).map_err(|error| {
+        let budget = DecodeBudget::new(request.len());
+        let request = E::Request::decode_limited(request, &budget).map_err(|error| {
             let name = E::Request::EXTENSION;
+            if budget.exceeded().is_some() {
+                return format!("the request to {name:?} exceeds a limit: {error}");
+            }
             format!(
                 "the member does not know this request to {name:?} ({error}); upgrade the member"
             )

@@ -2,6 +2,7 @@
 
 mod access;
 mod changes;
+mod decoding;
 mod errors;
 mod fixture;
 mod keys;
