@@ -5,7 +5,8 @@ pub use quorate_client::internal::*;
 pub use quorate_consensus_api::internal::Canonical;
 pub use quorate_node::internal::{
     CommandCheck, CommandFinder, HostInternals, INTERNAL_COMMAND, LoggedCommand, NodeInternals,
-    RecoveryInternals, ServiceSignature, WallTimes, approximate, byte_size, caught, named_nodes,
+    RecoveryInternals, ServiceSignature, UpgradeInternals, WallTimes, approximate, byte_size,
+    caught, is_internal_command, named_nodes,
 };
 pub use quorate_text::{program_name, set_program_name};
 

@@ -13,7 +13,7 @@ pub use crate::primitives::identity::Lineage;
 pub use crate::state_machine::cancellation::{Cancellation, Guarded};
 pub use crate::state_machine::canonical::{Canonical, digest_in_any_order};
 pub use crate::state_machine::database;
-pub use crate::state_machine::outbox::{OutboxOf, PendingEvents, WithoutOutbox};
+pub use crate::state_machine::outbox::{OutboxHooks, OutboxOf, WithoutOutbox};
 pub use crate::state_machine::queryable::{QueriesOf, QuerySchemas, WithoutQueries};
 
 /// The beginning of the hard state of a disk that was rolled back. The node writes it, and the tools

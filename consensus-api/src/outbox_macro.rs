@@ -5,15 +5,15 @@
 /// [`snapshot_with_serde!`](crate::snapshot_with_serde) includes it.
 ///
 /// A restored cluster then finds the events of its backup before it applies any command, and
-/// delivers them with their old idempotency keys. `Node::deliver_outbox` does not compile without
-/// it.
+/// delivers them with their old idempotency keys. A node also refuses the outbox's acknowledgement
+/// from its clients. `Node::deliver_outbox` does not compile without this macro.
 #[macro_export]
 macro_rules! declare_outbox {
     () => {
-        const OUTBOX: ::core::option::Option<$crate::internal::PendingEvents<Self>> = {
+        const OUTBOX: ::core::option::Option<$crate::internal::OutboxHooks<Self, Self::Command>> = {
             #[allow(unused_imports)]
             use $crate::internal::WithoutOutbox as _;
-            <$crate::internal::OutboxOf<Self, Self::Command>>::PENDING
+            <$crate::internal::OutboxOf<Self, Self::Command>>::HOOKS
         };
     };
 }

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::handle::Node;
 use crate::handle::request::{HealthRequest, Request};
-use crate::handle::shared::NodeShared;
+use crate::handle::shared::{NodeShared, is_internal_command};
 
 /// Maximum number of events that are delivered between two acknowledgements.
 const EVENTS_MAX: usize = 256;
@@ -152,6 +152,12 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
             assert!(
                 S::OUTBOX.is_some(),
                 "add `quorate::outbox::declare_outbox!();` to the implementation of `StateMachine` or `DiskStateMachine`"
+            );
+        }
+        if !is_internal_command::<S>(&S::acknowledge(1)) {
+            tracing::warn!(
+                node = log_field(self.id()),
+                "clients can send the command of `Outbox::acknowledge`, and so drop events; return `true` for it from `is_internal_command`"
             );
         }
         let mut status = self.watch();

@@ -1,6 +1,7 @@
 //! The [`StateMachine`] trait, which every user implements for the replicated service, and
 //! [`Snapshot`].
 
+mod acknowledgement;
 pub(crate) mod cancellation;
 pub(crate) mod canonical;
 pub mod database;
@@ -16,7 +17,7 @@ use thiserror::Error;
 
 use self::canonical::Canonical;
 use self::database::Database;
-use self::outbox::PendingEvents;
+use self::outbox::OutboxHooks;
 use self::queryable::QuerySchemas;
 use crate::{ApplyContext, ClusterId, Index, LogTime, Member, Payload, TypeSchema};
 
@@ -119,7 +120,7 @@ pub trait StateMachine: Send + 'static {
     /// Reads the state's [`Outbox`](crate::Outbox), if it has one. Do not set it by hand:
     /// [`snapshot_with_serde!`](crate::snapshot_with_serde) and
     /// [`declare_outbox!`](crate::declare_outbox) do.
-    const OUTBOX: Option<PendingEvents<Self>> = None;
+    const OUTBOX: Option<OutboxHooks<Self, Self::Command>> = None;
 
     /// Derives the schemas of the [queries and answers](crate::Queryable), which the cluster stores.
     /// Do not set it by hand: [`snapshot_with_serde!`](crate::snapshot_with_serde) does.
@@ -239,8 +240,9 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Returns whether only the service itself may send `command`; `false` by default. Return
-    /// `true` for the commands of timers, of the outbox and of
-    /// [`members_changed`](Self::members_changed), so that no client can forge them.
+    /// `true` for the commands of timers and of [`members_changed`](Self::members_changed), so that
+    /// no client can forge them. The [outbox's acknowledgement](crate::Outbox::acknowledge) is
+    /// internal in any case.
     ///
     /// A node refuses an internal command from a remote client. The node's own process may propose
     /// any command.

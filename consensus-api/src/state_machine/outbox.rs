@@ -3,7 +3,8 @@
 use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 
-use crate::Failure;
+use super::acknowledgement::is_acknowledgement;
+use crate::{Failure, Payload};
 
 /// Any error. It is the same type as `quorate::disk::DiskError`.
 type ReadError = Box<dyn std::error::Error + Send + Sync>;
@@ -34,30 +35,47 @@ pub trait Outbox<C> {
 
     /// Returns the command that removes all events up to and including `sequence`. The command may
     /// find no such events.
+    ///
+    /// A node refuses the results of this function from its clients. It recognises a result that
+    /// depends only on `sequence`, and holds that number unchanged. Declare any other result
+    /// [internal](crate::StateMachine::is_internal_command). The node calls this function with
+    /// arbitrary numbers.
     fn acknowledge(sequence: u64) -> C;
 }
 
 /// Returns the sequence numbers of the oldest and the newest event in the [`Outbox`] of `S`, or
 /// `None` if the outbox is empty.
-pub type PendingEvents<S> = fn(&S) -> Result<Option<RangeInclusive<u64>>, Failure>;
+type PendingEvents<S> = fn(&S) -> Result<Option<RangeInclusive<u64>>, Failure>;
+
+/// The functions by which a node uses the [`Outbox`] of the state `S` with the command `C`.
+#[derive(Debug)]
+pub struct OutboxHooks<S: ?Sized, C> {
+    /// Returns the range of the sequence numbers in the outbox, or `None` if the outbox is empty.
+    pub pending: PendingEvents<S>,
+    /// Returns whether a command is a result of [`Outbox::acknowledge`].
+    pub is_acknowledgement: fn(&C) -> bool,
+}
 
 /// Finds out whether the state `S` with the command `C` has an outbox. The inherent constant takes
 /// precedence over that of [`WithoutOutbox`] if its bound holds.
 #[derive(Debug)]
 pub struct OutboxOf<S, C>(PhantomData<(S, C)>);
 
-impl<S: Outbox<C>, C> OutboxOf<S, C> {
-    /// The function that reads the outbox.
-    pub const PENDING: Option<PendingEvents<S>> = Some(pending_events::<S, C>);
+impl<S: Outbox<C>, C: Payload> OutboxOf<S, C> {
+    /// The functions that use the outbox.
+    pub const HOOKS: Option<OutboxHooks<S, C>> = Some(OutboxHooks {
+        pending: pending_events::<S, C>,
+        is_acknowledgement: |command| is_acknowledgement(command, S::acknowledge),
+    });
 }
 
 /// The fallback of [`OutboxOf`].
-pub trait WithoutOutbox<S> {
+pub trait WithoutOutbox<S, C> {
     /// `None`, because there is no outbox to read.
-    const PENDING: Option<PendingEvents<S>> = None;
+    const HOOKS: Option<OutboxHooks<S, C>> = None;
 }
 
-impl<S, C> WithoutOutbox<S> for OutboxOf<S, C> {}
+impl<S, C> WithoutOutbox<S, C> for OutboxOf<S, C> {}
 
 fn pending_events<S: Outbox<C>, C>(state: &S) -> Result<Option<RangeInclusive<u64>>, Failure> {
     // A database may refuse `usize::MAX` as a limit, or allocate for the limit.
@@ -92,11 +110,11 @@ mod tests {
 
     #[test]
     fn outbox_of_any_length_gives_its_first_and_last_number() {
-        let pending = <OutboxOf<Events, ()>>::PENDING.unwrap();
+        let pending = <OutboxOf<Events, ()>>::HOOKS.unwrap().pending;
         for last in [5, 259, 260, 261, 5000] {
             assert_eq!(pending(&Events(5..=last)), Ok(Some(5..=last)));
         }
         assert_eq!(pending(&Events(RangeInclusive::new(5, 4))), Ok(None));
-        assert!(<OutboxOf<u8, ()>>::PENDING.is_none());
+        assert!(<OutboxOf<u8, ()>>::HOOKS.is_none());
     }
 }

@@ -37,6 +37,8 @@ mod finite;
 pub mod gateway;
 #[doc(hidden)]
 pub mod internal;
+#[cfg(feature = "gateway")]
+mod json_text;
 mod member;
 #[cfg(feature = "gateway")]
 mod read_level;

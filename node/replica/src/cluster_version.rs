@@ -143,9 +143,16 @@ pub struct Upgrade {
     /// The request timeout, once it has passed without an agreement although no member is known to
     /// be behind.
     pub(crate) waited: Option<Duration>,
+    pub(crate) has_agreed_schema: bool,
 }
 
 impl Upgrade {
+    /// Returns whether the members have agreed on a schema. They do so only while none of them runs
+    /// release 0.1.3.
+    pub(crate) const fn has_agreed_schema(&self) -> bool {
+        self.has_agreed_schema
+    }
+
     /// Checks whether all members can apply a command that needs version `machine` of the state
     /// machine. Returns `None` while the agreement is pending.
     pub(crate) fn allows(&self, machine: u32) -> Option<Result<(), Error>> {

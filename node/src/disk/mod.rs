@@ -22,7 +22,7 @@ use std::io::Read;
 use std::path::Path;
 
 use quorate_consensus_api::internal::Cancellation;
-use quorate_consensus_api::internal::PendingEvents;
+use quorate_consensus_api::internal::OutboxHooks;
 use quorate_consensus_api::internal::database::Transaction;
 use quorate_consensus_api::{ApplyContext, Failure, LogTime, Member, Payload};
 
@@ -64,7 +64,7 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
 
     /// Reads the database's [`Outbox`](quorate_consensus_api::Outbox), if it has one. Do not set it
     /// by hand: [`declare_outbox!`](quorate_consensus_api::declare_outbox) does.
-    const OUTBOX: Option<PendingEvents<Self>> = None;
+    const OUTBOX: Option<OutboxHooks<Self, Self::Command>> = None;
 
     /// Commits a batch in one transaction: begin the transaction, call [`ApplyBatch::apply`], store
     /// the records that it returns, and commit. The commit needs no sync.

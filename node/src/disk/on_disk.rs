@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
-use quorate_consensus_api::internal::{Cancellation, PendingEvents};
+use quorate_consensus_api::internal::{Cancellation, OutboxHooks};
 use quorate_consensus_api::{
     ApplyContext, Failure, Index, LogTime, Member, Outbox, Queryable, Snapshot, StateMachine,
 };
@@ -149,8 +149,11 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     type Response = D::Response;
     type Snapshot = DiskSnapshot;
 
-    const OUTBOX: Option<PendingEvents<Self>> = match D::OUTBOX {
-        Some(_) => Some(|state| D::OUTBOX.map_or(Ok(None), |pending| pending(state))),
+    const OUTBOX: Option<OutboxHooks<Self, Self::Command>> = match D::OUTBOX {
+        Some(outbox) => Some(OutboxHooks {
+            pending: |state| D::OUTBOX.map_or(Ok(None), |outbox| (outbox.pending)(state)),
+            is_acknowledgement: outbox.is_acknowledgement,
+        }),
         None => None,
     };
 

@@ -103,11 +103,18 @@ pub const INTERNAL_COMMAND: &str =
 pub const OTHER_TYPES: &str =
     "check that the node's program is as new as the client's, and has the same types";
 
+/// Returns whether no client may send `command`: the service has declared it internal, or it is an
+/// acknowledgement of the outbox.
+pub fn is_internal_command<S: StateMachine>(command: &S::Command) -> bool {
+    S::is_internal_command(command)
+        || S::OUTBOX.is_some_and(|outbox| (outbox.is_acknowledgement)(command))
+}
+
 /// Refuses a command that does not decode, or that is internal. Returns the version that the
 /// command needs.
 fn check_command<S: StateMachine>(command: Bytes) -> Result<u32, Error> {
     let reason = match S::Command::decode(command) {
-        Ok(command) if S::is_internal_command(&command) => INTERNAL_COMMAND.to_owned(),
+        Ok(command) if is_internal_command::<S>(&command) => INTERNAL_COMMAND.to_owned(),
         Ok(command) => return Ok(S::version_needed(&command)),
         Err(error) => format!("the command does not decode: {error}; {OTHER_TYPES}"),
     };

@@ -5,8 +5,8 @@ mod methods;
 pub use quorate_replica::internal::{
     Activity, AdminRefusal, ArchiveProgress, ArchiveReport, ClockRecord, ClusterContinuation,
     ClusterVersionInternals, CommandCheck, HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED,
-    UNIQUE_SESSION, WritePipeline, approximate, byte_size, caught, named_nodes, outline_of_engine,
-    sentence,
+    UNIQUE_SESSION, UpgradeInternals, WritePipeline, approximate, byte_size, caught, named_nodes,
+    outline_of_engine, sentence,
 };
 
 pub use self::methods::{
@@ -18,7 +18,7 @@ pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::erased::{AnyNode, Erased};
 pub use crate::handle::log_position::LogPosition;
-pub use crate::handle::shared::{INTERNAL_COMMAND, OTHER_TYPES};
+pub use crate::handle::shared::{INTERNAL_COMMAND, OTHER_TYPES, is_internal_command};
 pub use crate::host::bundle::{groups_in_bundle, is_bundle};
 #[cfg(feature = "prometheus")]
 pub use crate::metrics::exposition::Exposition;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_consensus_api::internal::Cancellation;
-use quorate_consensus_api::internal::PendingEvents;
+use quorate_consensus_api::internal::OutboxHooks;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, LastError, Records, Transaction,
 };
@@ -211,8 +211,13 @@ impl<S: StateMachine> StateMachine for Probe<S> {
     type Response = S::Response;
     type Snapshot = S::Snapshot;
 
-    const OUTBOX: Option<PendingEvents<Self>> = match S::OUTBOX {
-        Some(_) => Some(|probe| S::OUTBOX.map_or(Ok(None), |pending| pending(&probe.machine))),
+    const OUTBOX: Option<OutboxHooks<Self, Self::Command>> = match S::OUTBOX {
+        Some(_) => Some(OutboxHooks {
+            pending: |probe| S::OUTBOX.map_or(Ok(None), |outbox| (outbox.pending)(&probe.machine)),
+            is_acknowledgement: |tagged| {
+                S::OUTBOX.is_some_and(|outbox| (outbox.is_acknowledgement)(&tagged.command))
+            },
+        }),
         None => None,
     };
 

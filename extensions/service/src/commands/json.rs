@@ -6,6 +6,7 @@ use quorate_program::Explanation;
 
 use crate::commands::exit::{Code, Exit};
 use crate::finite;
+use crate::json_text::{UnknownField, check_fields};
 
 const REMEDY: &str =
     r#"write JSON, in a shell within single quotes, such as 5, Name, or '{"Name": {"field": 5}}'"#;
@@ -21,7 +22,13 @@ pub(super) fn trim(text: &str) -> String {
 pub(super) fn parse<T: SerdePayload>(what: &str, text: &str) -> Result<T, Exit> {
     let text = trim(text);
     let as_json = match serde_json::from_str(&text) {
-        Ok(value) => return Ok(T::from_serde(value)),
+        Ok(value) => {
+            check_fields(&text, &value).map_err(|field| {
+                let explanation = Explanation::new(field.cause(what));
+                Exit::new(Code::Invalid, explanation.with_remedy(UnknownField::REMEDY))
+            })?;
+            return Ok(T::from_serde(value));
+        }
         Err(error) => error,
     };
     if text.is_empty() || text.starts_with(['{', '[', '"']) {

@@ -21,7 +21,7 @@ use quorate_net::http::Closing;
 use quorate_net::internal::ResponseBudget;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::error::{GatewayError, json_response};
@@ -36,6 +36,8 @@ const FIRST_LINE_TIMEOUT: Duration = Duration::from_millis(250);
 /// Time without a command after which a stream repeats its cursor, so that neither the client nor
 /// a proxy takes the connection for dead.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// Time for which a new stream waits for a slot after each round of heartbeats.
+const SLOT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The state of the route.
 struct Streams<S: Servable> {
@@ -43,6 +45,8 @@ struct Streams<S: Servable> {
     count_max: usize,
     /// Has a permit for each stream.
     slots: Arc<Semaphore>,
+    /// Makes the idle streams send a heartbeat now.
+    heartbeat_due: Notify,
     /// The budget for unread lines. It is not that of the responses, because a slow consumer may
     /// hold its share for minutes.
     lines: ResponseBudget,
@@ -80,6 +84,7 @@ pub(super) fn routes<S: Servable>(node: Node<S>, limits: &ClientListenerConfig) 
         node,
         count_max,
         slots: Arc::new(Semaphore::new(count_max)),
+        heartbeat_due: Notify::new(),
         lines: ResponseBudget::new(limits.answers_bytes_max),
     };
     Router::new()
@@ -93,7 +98,7 @@ async fn changes<S: Servable>(
     uri: Uri,
 ) -> Result<Response, GatewayError> {
     let Query(Parameters { from }) = Query::try_from_uri(&uri)?;
-    let Ok(slot) = streams.slots.clone().try_acquire_owned() else {
+    let Some(slot) = streams.slot().await else {
         let count_max = streams.count_max;
         let cause = format!("the gateway has its maximum of {count_max} change streams");
         return Err(GatewayError::busy(cause));
@@ -119,7 +124,27 @@ async fn changes<S: Servable>(
     let mut response = json_response(StatusCode::OK, Body::from_stream(lines));
     let json_lines = HeaderValue::from_static("application/x-ndjson");
     response.headers_mut().insert(CONTENT_TYPE, json_lines);
+    // By default, nginx holds the lines back until they fill its buffer.
+    let no = HeaderValue::from_static("no");
+    response.headers_mut().insert("x-accel-buffering", no);
     Ok(response)
+}
+
+impl<S: Servable> Streams<S> {
+    /// Returns a slot for a new stream, unless connected clients have all slots.
+    async fn slot(&self) -> Option<OwnedSemaphorePermit> {
+        if let Ok(slot) = self.slots.clone().try_acquire_owned() {
+            return Some(slot);
+        }
+        // A closed connection looks half-closed. The first write resets it, and the second fails.
+        for _ in 0..2 {
+            self.heartbeat_due.notify_waiters();
+            if let Ok(slot) = timeout(SLOT_TIMEOUT, self.slots.clone().acquire_owned()).await {
+                return slot.ok();
+            }
+        }
+        None
+    }
 }
 
 /// Opens the stream at `now`, `start`, a cursor or a position.
@@ -145,9 +170,10 @@ impl<S: Servable> Consumer<S> {
         let next = tokio::select! {
             biased;
             () = self.closing.wait() => return Err(closed()),
-            next = timeout(HEARTBEAT_INTERVAL, self.changes.next()) => next,
+            next = timeout(HEARTBEAT_INTERVAL, self.changes.next()) => next.ok(),
+            () = self.streams.heartbeat_due.notified() => None,
         };
-        if let Ok(change) = next {
+        if let Some(change) = next {
             return response::reserve(self.line(&change?), &self.streams.lines);
         }
         // A member that is cut off gets no commands either. Its consumer must move to another.

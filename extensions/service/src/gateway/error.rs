@@ -15,12 +15,19 @@ use serde_json::{Value, json};
 /// Number of bytes that are kept at each end of a long cause, which may quote a whole request.
 const CAUSE_END_BYTES: usize = 1024;
 
+/// The status of a request that may have taken effect, and that is not safe to repeat. curl and the
+/// usual libraries repeat 408, 429 and 5xx, and some also 409.
+pub(super) const UNSAFE_TO_REPEAT: StatusCode = StatusCode::FAILED_DEPENDENCY;
+
 /// An error response of the gateway. A handler of the service can return this type, and use `?` on
 /// the results of its node.
 ///
 /// ```json
 /// {"error":{"cause":"the disk is full","code":"storage_full","may_have_happened":false,"remedy":"make room and try again"}}
 /// ```
+///
+/// An unknown outcome of `propose` gets the status 424, which clients do not repeat by themselves.
+/// An unknown outcome of `propose_with_key` gets 504, because a retry is safe.
 ///
 /// A converted error describes only the call that has failed. If the handler has already applied
 /// another command, add [`with_possible_effect`](Self::with_possible_effect).
@@ -55,17 +62,25 @@ impl GatewayError {
         }
     }
 
-    /// States that the request may have taken effect. The response then has no status that invites
-    /// a retry.
+    /// States that the request may have taken effect. A status that clients may repeat by
+    /// themselves becomes 424: these are 408, 409, 429 and 5xx.
     #[must_use]
     pub fn with_possible_effect(self) -> Self {
-        let status = if self.invites_retry() {
-            StatusCode::GATEWAY_TIMEOUT
-        } else {
-            self.status
+        let status = match self.status.as_u16() {
+            408 | 409 | 429 | 500.. => UNSAFE_TO_REPEAT,
+            _ => self.status,
         };
         Self {
             status,
+            may_have_happened: true,
+            ..self
+        }
+    }
+
+    /// States that a command with an idempotency key may have taken effect. The status stays,
+    /// because a retry is safe.
+    pub(super) fn with_possible_keyed_effect(self) -> Self {
+        Self {
             may_have_happened: true,
             ..self
         }
@@ -154,6 +169,18 @@ impl IntoResponse for GatewayError {
 
 impl From<Error> for GatewayError {
     fn from(error: Error) -> Self {
+        let converted = Self::of_repeatable(&error);
+        if error.may_have_happened() {
+            converted.with_possible_effect()
+        } else {
+            converted
+        }
+    }
+}
+
+impl GatewayError {
+    /// Converts the error of a request that is safe to repeat.
+    fn of_repeatable(error: &Error) -> Self {
         let (status, code) = match error {
             _ if error.was_applied() => (StatusCode::INTERNAL_SERVER_ERROR, "response_lost"),
             _ if error.may_have_happened() => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
@@ -176,7 +203,7 @@ impl From<Error> for GatewayError {
 impl From<KeyedError> for GatewayError {
     fn from(error: KeyedError) -> Self {
         let (status, code) = match error {
-            KeyedError::Request(error) => return error.into(),
+            KeyedError::Request(error) => return Self::of_repeatable(&error),
             KeyedError::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
             KeyedError::TooManyKeys => (StatusCode::TOO_MANY_REQUESTS, "too_many_keys"),
             _ => (StatusCode::CONFLICT, "refused"),

@@ -20,7 +20,8 @@
 //! ```
 //!
 //! Headers, requests and writes time out after 30 s, and a connection takes no further request
-//! after 60 s. So a stalled client does not keep its slot.
+//! after 60 s. So a stalled client does not keep its slot. A request that times out gets the
+//! status 504, or 424 if its method may write, so that clients do not repeat it by themselves.
 
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ use quorate_net::internal::{AcceptLoop, ConnectionLimit, MemoryShares};
 use quorate_program::memory_limit_bytes;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
+
+use super::error::UNSAFE_TO_REPEAT;
 
 /// Maximum size of each of the two buffers of a connection, and so of the headers of a request.
 const BUFFER_BYTES_MAX: usize = 32 << 10;
@@ -77,10 +80,14 @@ async fn serve_routes(stream: ByteStream, routes: Router, closing: Closing) {
         if let Some(caller) = caller {
             request.extensions_mut().insert(ConnectInfo(caller));
         }
+        let timeout_status = if request.method().is_safe() {
+            StatusCode::GATEWAY_TIMEOUT
+        } else {
+            UNSAFE_TO_REPEAT
+        };
         let responded = timeout(REQUEST_TIMEOUT, call(routes.clone(), request));
         async move {
-            // This status tells the client that the request may have been applied.
-            let timed_out = |_| StatusCode::GATEWAY_TIMEOUT.into_response();
+            let timed_out = |_| timeout_status.into_response();
             let mut response = responded.await.unwrap_or_else(timed_out);
             let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
             if opened_at.elapsed() >= CONNECTION_LIFETIME && !is_upgrade {
@@ -141,6 +148,28 @@ mod tests {
         let mut response = String::new();
         waiting.read_to_string(&mut response).await.unwrap();
         assert!(response.ends_with("served"), "{response}");
+    }
+
+    #[tokio::test]
+    async fn write_that_times_out_gets_status_that_is_not_retried() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let hang = async || {
+            tokio::time::pause();
+            tokio::time::advance(2 * REQUEST_TIMEOUT).await;
+            pending::<()>().await;
+        };
+        let routes = Router::new().route("/", axum::routing::any(hang));
+        tokio::spawn(serve(listener, routes, 1, pending()));
+        for (method, status) in [("GET", " 504 "), ("POST", " 424 ")] {
+            let mut client = TcpStream::connect(address).await.unwrap();
+            let request = format!("{method} / HTTP/1.0\r\n\r\n");
+            client.write_all(request.as_bytes()).await.unwrap();
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            assert!(response.contains(status), "{response}");
+            tokio::time::resume();
+        }
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ use serde_json::error::Category;
 
 use super::error::GatewayError;
 use crate::finite;
+use crate::json_text::{UnknownField, check_fields};
 
 /// Maximum size in bytes of a response, or of a line of the change stream.
 const LINE_BYTES_MAX: usize = 64 << 20;
@@ -20,7 +21,10 @@ const LINE_BYTES_MAX: usize = 64 << 20;
 ///
 /// `serde_json` refuses more than 127 levels of nesting, so a recursive type cannot overflow the
 /// stack, neither here nor on the members that decode it from the log.
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8], subject: &str) -> Result<T, GatewayError> {
+pub(super) fn parse<T: Serialize + DeserializeOwned>(
+    body: &[u8],
+    subject: &str,
+) -> Result<T, GatewayError> {
     let invalid = |cause| GatewayError::new(StatusCode::BAD_REQUEST, "invalid_json", cause);
     let Some(text) = saved::text(body) else {
         return Err(invalid("the body is not text".to_owned())
@@ -28,7 +32,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8], subject: &str) -> Result<T
     };
     let parsed = caught(|| serde_json::from_str(&text))
         .map_err(|message| GatewayError::panicked(&format!("parsing a {subject}"), &message))?;
-    parsed.map_err(|error| match error.classify() {
+    let value = parsed.map_err(|error| match error.classify() {
         Category::Data => invalid(format!("the JSON is no {subject} of this service: {error}"))
             .with_remedy(
                 r#"write a variant with data as {"Name":DATA}, and a variant without data as "Name""#,
@@ -36,7 +40,11 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8], subject: &str) -> Result<T
         _ => invalid(format!("the body is not valid JSON: {error}")).with_remedy(format!(
             "send one {subject} as JSON; in a shell, put single quotes around it"
         )),
-    })
+    })?;
+    caught(|| check_fields(&text, &value))
+        .map_err(|message| GatewayError::panicked(&format!("checking a {subject}"), &message))?
+        .map_err(|field| invalid(field.cause(subject)).with_remedy(UnknownField::REMEDY))?;
+    Ok(value)
 }
 
 /// Returns `value` as JSON with a line break. `subject` names the value in an error.

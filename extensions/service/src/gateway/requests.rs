@@ -8,17 +8,21 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::Response;
 use axum::routing::post;
 use bytes::Bytes;
-use quorate::internal::{INTERNAL_COMMAND, NodeInternals, caught};
+use quorate::internal::{
+    INTERNAL_COMMAND, NodeInternals, UpgradeInternals, caught, is_internal_command,
+};
 use quorate::machine::{Index, SerdePayload};
 use quorate::runtime::{IdempotencyKey, KeyedError};
-use quorate::{Node, ReadLevel};
+use quorate::{Error, Node, ReadLevel};
 use quorate_net::internal::{LoadShedder, ResponseBudget};
+use quorate_net::saved;
 use serde::{Deserialize, Serialize};
 
 use super::error::{GatewayError, json_response};
 use super::idempotency::idempotency_key;
 use super::routes::{COMMANDS, QUERIES};
 use super::{json, response};
+use crate::json_text::fingerprint;
 use crate::{Servable, read_level};
 
 /// The state of both routes.
@@ -72,12 +76,10 @@ async fn command<S: Servable>(
     body: Bytes,
 ) -> Result<Response, GatewayError> {
     let Query(CommandParameters {}) = Query::try_from_uri(&uri)?;
-    // The encoding of the command may differ between two parses of a body: a `HashMap` has another
-    // order, and a newer version of the service may add a field.
-    let key = idempotency_key(&headers)?.map(|key| key.with_fingerprint(body.trim_ascii()));
+    let key = idempotency_key(&headers)?;
     let has_key = key.is_some();
     let command = S::Command::from_serde(json::parse(&body, "command")?);
-    if S::is_internal_command(&command) {
+    if is_internal_command::<S>(&command) {
         return Err(GatewayError::new(
             StatusCode::FORBIDDEN,
             "internal_command",
@@ -85,8 +87,8 @@ async fn command<S: Servable>(
         ));
     }
     let bytes = body.len();
-    drop(body);
-    let propose = || propose(&requests.node, key, command);
+    let keyed = key.map(|key| (key, body));
+    let propose = || propose(&requests.node, keyed, command);
     let applied = match requests.shedder.run(bytes, propose).await? {
         Ok(applied) => applied,
         Err(error) => return command_failure(error, has_key),
@@ -106,12 +108,13 @@ async fn command<S: Servable>(
     })
 }
 
+/// Proposes `command`. `keyed` has its idempotency key, and the body of its request.
 async fn propose<S: Servable>(
     node: &Node<S>,
-    key: Option<IdempotencyKey>,
+    keyed: Option<(IdempotencyKey, Bytes)>,
     command: S::Command,
 ) -> Result<Applied<S::Response>, KeyedError> {
-    let Some(key) = key else {
+    let Some((key, body)) = keyed else {
         let proposed = node.propose_indexed(command).await;
         let (index, response) = proposed.map_err(KeyedError::Request)?;
         return Ok(Applied {
@@ -120,11 +123,44 @@ async fn propose<S: Servable>(
             replayed: false,
         });
     };
-    let keyed = node.propose_with_key(key, command).await?;
+    let [first, second] = fingerprinted(node, key, &body).await?;
+    let parse_again = || json::parse(&body, "command").map(S::Command::from_serde);
+    let mut keyed = node.propose_with_key(first, command).await;
+    if matches!(keyed, Err(KeyedError::KeyReused))
+        && let Ok(command) = parse_again()
+    {
+        keyed = node.propose_with_key(second, command).await;
+    }
+    let keyed = keyed?;
     Ok(Applied {
         response: keyed.response,
         index: keyed.index.0,
         replayed: keyed.is_replayed,
+    })
+}
+
+/// Returns `key` with each fingerprint that an earlier attempt may have stored: that of the value
+/// in `body`, and that of its bytes. A new key is stored with the first fingerprint.
+///
+/// Release 0.1.3 knows only the bytes, so they come first while a retry may reach that release.
+async fn fingerprinted<S: Servable>(
+    node: &Node<S>,
+    key: IdempotencyKey,
+    body: &[u8],
+) -> Result<[IdempotencyKey; 2], Error> {
+    if !node.upgrade().has_agreed_schema() {
+        // A node that has just started may not have applied the agreement yet.
+        node.enable_keys().await?;
+    }
+    let by_bytes = key.clone().with_fingerprint(body.trim_ascii());
+    let by_value = match saved::text(body).and_then(|text| fingerprint(&text)) {
+        Some(fingerprint) => key.with_fingerprint(fingerprint),
+        None => by_bytes.clone(),
+    };
+    Ok(if node.upgrade().has_agreed_schema() {
+        [by_value, by_bytes]
+    } else {
+        [by_bytes, by_value]
     })
 }
 
@@ -137,13 +173,19 @@ pub(super) fn command_failure(error: KeyedError, has_key: bool) -> Result<Respon
             &error.into(),
         )),
         KeyedError::Request(error) if error.may_have_happened() => {
-            let remedy = if has_key {
-                "send the request again with the same Idempotency-Key, to any member"
+            Err(if has_key {
+                GatewayError::from(KeyedError::Request(error)).with_remedy(
+                    "send the request again with the same Idempotency-Key, to any member",
+                )
             } else {
-                "read the state before you send the command again; a command with the header Idempotency-Key is safe to retry"
-            };
-            Err(GatewayError::from(error).with_remedy(remedy))
+                GatewayError::from(error).with_remedy(
+                    "do not send the command again, because it may still take effect, even after a read; give each command an Idempotency-Key, which makes retries safe",
+                )
+            })
         }
+        KeyedError::KeyReused => Err(GatewayError::from(error).with_remedy(
+            "a command with this key was applied; for a retry, send the body of the first attempt, and use a new key only for a new command",
+        )),
         error => Err(error.into()),
     }
 }

@@ -32,7 +32,8 @@ use super::PORT;
 use super::access::{Access, Caller};
 use super::error::GatewayError;
 use super::http_port;
-use super::routes::required_permission;
+use super::idempotency::idempotency_key;
+use super::routes::{COMMANDS, required_permission};
 use super::upload::{Upload, UploadLimits};
 
 /// Lower bound of the limit on connections without an authorized request.
@@ -144,6 +145,9 @@ impl Server {
         // A command may wait for the node's budget, for a version and for its commit. The node's
         // own error is more exact, so it must come first.
         let route_timeout = 3 * self.request_timeout;
+        // A route of the service may ignore the key.
+        let has_key = request.uri().path() == COMMANDS
+            && idempotency_key(request.headers()).is_ok_and(|key| key.is_some());
         let mut routed = pin!(http_port::call(self.routes.clone(), request));
         let routed = poll_fn(|cx| match caught(|| routed.as_mut().poll(cx)) {
             Ok(polled) => polled.map(Ok),
@@ -157,7 +161,9 @@ impl Server {
                 GatewayError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", cause)
             }
         };
-        if may_write {
+        if has_key {
+            error.with_possible_keyed_effect().into_response()
+        } else if may_write {
             error.with_possible_effect().into_response()
         } else {
             error.into_response()

@@ -76,6 +76,8 @@ struct Files {
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
+    /// Configuration for the ports of other protocols, which also accepts TLS 1.2.
+    custom: Arc<ServerConfig>,
     /// Configuration for HTTPS, which requests no client certificate.
     http: Arc<ServerConfig>,
     admitted: Vec<(Permission, Arc<dyn ClientCertVerifier>)>,
@@ -200,7 +202,7 @@ impl ListenerTls {
 
     /// Runs the TLS handshake on a connection that a custom listener has accepted. Returns the
     /// stream and the permission that the client's certificate grants, if any. Call this with a
-    /// timeout, because a client may send nothing.
+    /// timeout, because a client may send nothing. The client may use TLS 1.2 or 1.3.
     ///
     /// # Errors
     /// If the client does not use TLS, or its certificate is not accepted.
@@ -211,13 +213,13 @@ impl ListenerTls {
         impl AsyncRead + AsyncWrite + Send + Unpin + use<>,
         Option<Permission>,
     )> {
-        let stream = TLS_ONLY.handshake(stream, self.config()).await?;
+        let stream = TLS_ONLY.handshake(stream, self.custom_config()).await?;
         let permission = self.permission(&stream);
         Ok((stream, permission))
     }
 
     /// Runs the TLS handshake for an HTTP/1.1 listener, such as a status page. No client
-    /// certificate is requested.
+    /// certificate is requested. The client may use TLS 1.2 or 1.3.
     ///
     /// # Errors
     /// If the client does not use TLS, or does not offer HTTP/1.1.
@@ -253,7 +255,7 @@ impl ListenerTls {
             ..TLS_ONLY
         };
         let config = || {
-            let mut config = self.config();
+            let mut config = self.custom_config();
             Arc::make_mut(&mut config).alpn_protocols = vec![HTTP.to_vec()];
             config
         };
@@ -262,6 +264,10 @@ impl ListenerTls {
 
     fn config(&self) -> Arc<ServerConfig> {
         self.files.loaded(|loaded| loaded.config.clone())
+    }
+
+    fn custom_config(&self) -> Arc<ServerConfig> {
+        self.files.loaded(|loaded| loaded.custom.clone())
     }
 
     /// Returns the highest permission that the client's certificate grants.
@@ -308,8 +314,9 @@ impl Sources for Files {
             tls::callers(Arc::new(all), true)?
         };
         Ok(Loaded {
-            config: certificate.server(callers, PROTOCOL)?,
-            http: certificate.server(no_client_auth, HTTP)?,
+            config: certificate.server(callers.clone(), PROTOCOL)?,
+            custom: certificate.server_with_tls12(callers, PROTOCOL)?,
+            http: certificate.server_with_tls12(no_client_auth, HTTP)?,
             admitted,
         })
     }

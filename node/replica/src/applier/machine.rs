@@ -94,7 +94,7 @@ impl<S: StateMachine> AnyMachine for S {
     }
 
     fn pending_events(&self) -> Result<Option<RangeInclusive<u64>>, Failure> {
-        S::OUTBOX.map_or(Ok(None), |pending| pending(self))
+        S::OUTBOX.map_or(Ok(None), |outbox| (outbox.pending)(self))
     }
 
     fn snapshot_at(&self, version: u32) -> AnySnapshot {

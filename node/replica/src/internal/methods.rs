@@ -46,6 +46,7 @@ internal_methods! {
 
     trait UpgradeInternals for Upgrade {
         fn allows(self: &Self, machine: u32) -> Option<Result<(), Error>>;
+        fn has_agreed_schema(self: &Self) -> bool;
     }
 
     trait NodeConfigInternals for NodeConfig {

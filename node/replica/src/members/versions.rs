@@ -344,6 +344,7 @@ impl Versions {
             agreed: *agreed,
             own: *own,
             waited: *waited,
+            has_agreed_schema: self.schemas.has_agreement,
             behind: Vec::new(),
             awaits_finalize: self.holds_back(),
         };

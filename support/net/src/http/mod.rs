@@ -81,7 +81,7 @@ pub async fn serve_port<F: Future<Output = ()> + Send + 'static>(
 }
 
 /// Serves a connection until it ends or is upgraded. Once the port is closing, the connection ends
-/// after its current request.
+/// after its current request. During a request, only a failed write shows that the client has left.
 ///
 /// # Errors
 /// If the connection breaks, or the client sends invalid HTTP or exceeds a limit.
@@ -109,6 +109,8 @@ where
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .keep_alive(limits.keeps_alive)
+        // A client may close its sending side, and still wait for the response.
+        .half_close(true)
         .header_read_timeout(limits.idle_timeout.map(|idle| idle.min(IDLE_TIMEOUT_MAX)))
         .max_buf_size(limits.buffer_bytes_max)
         // Otherwise hyper may copy a response, and release its share of the budget too early.

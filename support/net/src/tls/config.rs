@@ -13,7 +13,7 @@ use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use tokio_rustls::rustls::version::TLS13;
+use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
     ClientConfig, ConfigBuilder, Error, RootCertStore, ServerConfig, WantsVerifier,
 };
@@ -119,6 +119,22 @@ impl Certificate {
     ) -> Result<Arc<ServerConfig>, TransportError> {
         let builder = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])
+            .map_err(|error| self.key_mismatch(&error))?;
+        self.server_from(builder, callers, &[protocol])
+    }
+
+    /// Builds a configuration like [`server`](Self::server) that also accepts TLS 1.2, for a port
+    /// whose clients are not quorate's own. rustls offers only ECDHE and AEAD there.
+    ///
+    /// # Errors
+    /// If the key does not match the certificate.
+    pub fn server_with_tls12(
+        &self,
+        callers: Arc<dyn ClientCertVerifier>,
+        protocol: &[u8],
+    ) -> Result<Arc<ServerConfig>, TransportError> {
+        let builder = ServerConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&TLS13, &TLS12])
             .map_err(|error| self.key_mismatch(&error))?;
         self.server_from(builder, callers, &[protocol])
     }

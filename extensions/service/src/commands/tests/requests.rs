@@ -65,6 +65,20 @@ proptest! {
 }
 
 #[test]
+fn unknown_field_is_refused() {
+    #[derive(serde::Serialize, serde::Deserialize, Debug)]
+    struct Delete {
+        row: u8,
+        dry_run: Option<bool>,
+    }
+    let text = |field| format!(r#"{{"row": 1, "{field}": true}}"#);
+    assert!(json::parse::<Delete>("command", &text("dry_run")).is_ok());
+    let refused = json::parse::<Delete>("command", &text("dry_rn")).unwrap_err();
+    assert!(refused.explanation.cause.contains("unknown field `dry_rn`"));
+    assert!(json::parse_query::<Delete>(Some(&text("dry_rn"))).is_err());
+}
+
+#[test]
 fn missing_or_empty_value_is_no_string() {
     assert!(json::parse_query::<String>(None).is_err());
     assert!(json::parse::<String>("command", "").is_err());

@@ -91,14 +91,20 @@ async fn stream_beyond_limit_is_refused_until_another_ends() {
     let mut setup = Setup::default();
     setup.limits.answers_bytes_max = 1 << 20;
     let member = setup.start().await;
-    let first = member.changes("").await;
+    let mut first = member.changes("").await;
     assert!(member.changes("").await.head.contains(" 503 "));
     assert_eq!(member.command(r#"{"Add":1}"#).await.total(), 1);
+    // Without unread bytes, the gateway cannot tell this close from a half-close.
+    assert_eq!(first.next_event().await["command"], json!({"Add": 1}));
     drop(first);
-    eventually("a free slot", async || {
-        member.changes("").await.head.contains(" 200 ")
-    })
-    .await;
+    // Ten attempts end before the periodic heartbeats have found the closed connection.
+    for _ in 0..10 {
+        if member.changes("").await.head.contains(" 200 ") {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("the closed stream has kept its slot");
 }
 
 #[tokio::test]

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use quorate::Error;
 use quorate::runtime::KeyedError;
@@ -30,14 +29,14 @@ async fn node_errors_invite_retry_only_without_effect() {
         (Error::Stopped { cause: "a".into() }, 503),
         (Error::StorageFull, 507),
         (Error::Refused { reason: "a".into() }, 409),
-        (Error::outcome_unknown("a"), 504),
+        (Error::outcome_unknown("a"), 424),
     ] {
         let (found, invites_retry, json) = parts(GatewayError::from(error.clone())).await;
         assert_eq!((found, invites_retry), (status, status == 503));
-        assert_eq!(json["error"]["may_have_happened"], status == 504);
+        assert_eq!(json["error"]["may_have_happened"], status == 424);
         let later = GatewayError::from(error).with_possible_effect();
         let (found, invites_retry, json) = parts(later).await;
-        assert!(found != StatusCode::SERVICE_UNAVAILABLE && !invites_retry);
+        assert_eq!((found, invites_retry), (424, false));
         assert_eq!(json["error"]["may_have_happened"], true);
     }
 }
@@ -51,6 +50,30 @@ async fn lost_response_succeeds_and_unknown_outcome_does_not() {
     let (status, _, json) = failure(Error::outcome_unknown("the leader changed")).await;
     assert_eq!(status, 504);
     assert!(json.to_string().contains("the same Idempotency-Key"));
+}
+
+#[tokio::test]
+async fn unknown_outcome_without_key_advises_no_read() {
+    let error = KeyedError::Request(Error::outcome_unknown("the leader changed"));
+    let (status, _, json) = parts(command_failure(error, false)).await;
+    assert_eq!(status, 424);
+    assert_eq!(json["error"]["code"], "outcome_unknown");
+    assert_eq!(json["error"]["may_have_happened"], true);
+    assert!(json.to_string().contains("even after a read"), "{json}");
+}
+
+#[tokio::test]
+async fn unknown_field_is_refused_with_its_path() {
+    let member = Setup::default().start().await;
+    let note = r#"{"Note":{"text":"","ratio":1,"dry_rn":true}}"#;
+    for (body, path) in [
+        (note, "`dry_rn`"),
+        (&format!(r#"{{"Nested":["Reset",{note}]}}"#), "`1.dry_rn`"),
+    ] {
+        let reply = member.command(body).await;
+        assert_eq!(reply.refusal(), (400, "invalid_json"));
+        assert!(reply.cause().contains(path), "{reply:?}");
+    }
 }
 
 #[tokio::test]

@@ -6,6 +6,8 @@ mod errors;
 mod fixture;
 mod keys;
 mod limits;
+mod outbox;
 mod own_routes;
 mod parser;
+mod programs;
 mod requests;

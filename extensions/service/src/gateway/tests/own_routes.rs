@@ -95,8 +95,13 @@ async fn handler_that_panics_or_hangs_may_have_written() {
         let reply = member.send(&format!("GET /{code}"), "", "").await;
         assert_eq!(reply.refusal(), (status, code));
         let reply = member.send(&format!("POST /{code}"), "", "").await;
-        assert_eq!(reply.status, status);
+        assert_eq!(reply.status, 424);
+        assert_eq!(reply.json["error"]["code"], code);
         assert_eq!(reply.json["error"]["may_have_happened"], true);
+        // The route may ignore the key.
+        let line = format!("POST /{code}");
+        let reply = member.send(&line, "Idempotency-Key: a\r\n", "").await;
+        assert_eq!(reply.status, 424);
     }
 }
 

@@ -44,6 +44,10 @@ impl Versions {
         };
         let is_ahead = self.schemas.own().is_ahead_of(agreed);
         self.schema_proposal = is_ahead.then(|| Box::new(proposal));
+        if !self.schemas.has_agreement && !agreed.is_empty() {
+            self.schemas.has_agreement = true;
+            self.changes += 1;
+        }
     }
 
     /// Returns whether this node has to propose its schema while `agreed` is the agreed version.

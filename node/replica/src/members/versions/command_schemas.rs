@@ -40,6 +40,8 @@ pub(crate) struct CommandSchemas {
     peers: BTreeMap<NodeId, PeerSchema>,
     /// Whether this node's digest was sent to all members.
     pub(crate) is_digest_sent: bool,
+    /// Whether the members have agreed on any schema.
+    pub(super) has_agreement: bool,
     /// The time since which a member with a different schema has been known.
     mixed_since: Option<Time>,
     /// The time until which commands wait for the schemas of other members.
