@@ -101,11 +101,18 @@ impl ServiceType {
 pub const INTERNAL_COMMAND: &str =
     "the command is internal, so only the service itself may propose it";
 
+/// Returns whether no client may send `command`: the service has declared it internal, or it is an
+/// acknowledgement of the outbox.
+pub fn is_internal_command<S: StateMachine>(command: &S::Command) -> bool {
+    S::is_internal_command(command)
+        || S::OUTBOX.is_some_and(|outbox| (outbox.is_acknowledgement)(command))
+}
+
 /// Refuses a command that does not decode within the limits, or that is internal. Returns the
 /// version that the command needs.
 fn check_command<S: StateMachine>(command: Bytes) -> Result<u32, Error> {
     let (command, _) = decode_request("command", command)?;
-    if S::is_internal_command(&command) {
+    if is_internal_command::<S>(&command) {
         let reason = INTERNAL_COMMAND.to_owned();
         return Err(Error::Refused { reason });
     }

@@ -13,17 +13,21 @@ use serde_json::error::Category;
 
 use super::error::GatewayError;
 use crate::finite;
+use crate::json_text::{UnknownField, check_fields};
 
 /// Maximum size in bytes of a response, or of a line of the change stream.
 const LINE_BYTES_MAX: usize = 64 << 20;
 
 /// Parses a body in UTF-8, or in UTF-16 with a byte order mark. `subject` is "command" or "query".
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8], subject: &str) -> Result<T, GatewayError> {
+pub(super) fn parse<T: Serialize + DeserializeOwned>(
+    body: &[u8],
+    subject: &str,
+) -> Result<T, GatewayError> {
     parse_with_size(body, subject).map(|(value, _)| value)
 }
 
 /// Parses a body like [`parse`], and also returns the decoded size in bytes.
-pub(super) fn parse_with_size<T: DeserializeOwned>(
+pub(super) fn parse_with_size<T: Serialize + DeserializeOwned>(
     body: &[u8],
     subject: &str,
 ) -> Result<(T, usize), GatewayError> {
@@ -44,7 +48,7 @@ pub(super) fn parse_with_size<T: DeserializeOwned>(
         let error = GatewayError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", cause);
         return Err(error.with_remedy(limit.remedy()));
     }
-    parsed.map_err(|error| match error.classify() {
+    let (value, decoded_bytes) = parsed.map_err(|error| match error.classify() {
         Category::Data => invalid(format!("the JSON is no {subject} of this service: {error}"))
             .with_remedy(
                 r#"write a variant with data as {"Name":DATA}, and a variant without data as "Name""#,
@@ -52,7 +56,11 @@ pub(super) fn parse_with_size<T: DeserializeOwned>(
         _ => invalid(format!("the body is not valid JSON: {error}")).with_remedy(format!(
             "send one {subject} as JSON; in a shell, put single quotes around it"
         )),
-    })
+    })?;
+    caught(|| check_fields(&text, &value))
+        .map_err(|message| GatewayError::panicked(&format!("checking a {subject}"), &message))?
+        .map_err(|field| invalid(field.cause(subject)).with_remedy(UnknownField::REMEDY))?;
+    Ok((value, decoded_bytes))
 }
 
 /// Returns `value` as JSON with a line break. `subject` names the value in an error.
