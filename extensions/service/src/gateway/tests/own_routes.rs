@@ -4,6 +4,7 @@ use std::future::pending;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::ConnectInfo;
 use axum::http::StatusCode;
@@ -106,6 +107,25 @@ async fn handler_that_panics_or_hangs_may_have_written() {
 }
 
 #[tokio::test]
+async fn half_closed_request_gets_its_response() {
+    // The gateway must see the end of the input before it has the response.
+    let slow = async || {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        "finished"
+    };
+    let setup = Setup {
+        routes: Router::new().route("/slow", post(slow)),
+        ..Setup::default()
+    };
+    let member = setup.start().await;
+    let mut socket = member.connect().await;
+    let request = b"POST /slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n1";
+    socket.write_all(request).await.unwrap();
+    socket.shutdown().await.unwrap();
+    assert_eq!(exchange(socket, b"").await.json, "finished");
+}
+
+#[tokio::test]
 async fn close_finishes_request_in_flight() {
     let [started, finish] = [(); 2].map(|()| Arc::new(Notify::new()));
     let signals = (started.clone(), finish.clone());
@@ -144,7 +164,7 @@ async fn close_with_stalled_client_ends_in_bounded_time() {
     };
     let member = setup.start().await;
     let _unread = member.send_without_reading("GET /", "").await;
-    let closed = tokio::time::timeout(std::time::Duration::from_secs(40), member.gateway.close());
+    let closed = tokio::time::timeout(Duration::from_secs(40), member.gateway.close());
     closed.await.unwrap();
 }
 

@@ -128,19 +128,6 @@ async fn truncated_body_is_not_applied() {
 }
 
 #[tokio::test]
-async fn half_closed_request_gets_its_response() {
-    let member = Setup::default().start().await;
-    for total in 1..=20 {
-        let mut socket = member.connect().await;
-        // After `Connection: close`, hyper would not look for the end of the input.
-        let request = b"POST /v1/commands HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{\"Add\":1}";
-        socket.write_all(request).await.unwrap();
-        socket.shutdown().await.unwrap();
-        assert_eq!(exchange(socket, b"").await.total(), total);
-    }
-}
-
-#[tokio::test]
 async fn internal_command_is_refused() {
     let member = Setup::default().start().await;
     member.command(r#"{"Add":1}"#).await.total();
