@@ -18,6 +18,7 @@ fn serve() -> Command {
     let command = command.mut_arg("zone", |flag| flag.alias("region"));
     let port = Arg::new("port").long("port");
     let command = command.arg(port.value_parser(value_parser!(u16)));
+    let command = command.arg(Arg::new("client-ca").long("client-ca"));
     configurable(command.args(Configs::default().flags()), "my-shop")
 }
 
