@@ -11,6 +11,7 @@ use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::range::Cursor;
 use crate::time::HybridTime;
+use crate::view::decode_stored;
 
 /// A key and its value.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,7 +38,7 @@ impl Entry {
     /// # Errors
     /// [`Error::Encoding`] if the value is not a `V`.
     pub fn value<V: Payload>(&self) -> Result<V, Error> {
-        V::decode(self.value.clone()).map_err(|problem| Error::of_key(&self.key.0, problem))
+        decode_stored(self.value.clone()).map_err(|problem| Error::of_key(&self.key.0, problem))
     }
 
     /// Returns the key and the encoded value, as [`BulkLoad::write`](crate::BulkLoad::write) takes

@@ -26,7 +26,7 @@ use crate::scan::Scan;
 use crate::tablet::Tablet;
 use crate::time::HybridTime;
 use crate::transaction::Transaction;
-use crate::view::View;
+use crate::view::{View, decode_stored};
 
 /// A key-value table over many partitions, with serializable transactions. Cheap to clone.
 ///
@@ -507,7 +507,7 @@ fn encode_result(result: &impl Payload, access_set: &AccessSet) -> Result<Bytes,
 }
 
 fn decode_result<T: Payload>(commit: Commit) -> Result<T, Error> {
-    T::decode(commit.encoded_result).map_err(Error::of_result)
+    decode_stored(commit.encoded_result).map_err(Error::of_result)
 }
 
 /// Copies `keys`, and checks their lengths.

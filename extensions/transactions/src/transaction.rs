@@ -128,7 +128,7 @@ impl Transaction {
     /// [`Error::TooLarge`] or [`Error::Encoding`]; the transaction does not commit then.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Payload) -> Result<(), Error> {
         let value = value
-            .into_bytes()
+            .into_limited_bytes()
             .map_err(|problem| Error::of_key(key.as_ref(), problem));
         let written = value.and_then(|value| self.write(key.as_ref(), Some(value)));
         self.record_failure(written)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_consensus_api::Payload;
+use quorate_consensus_api::{DecodeBudget, Payload, PayloadError};
 
 use crate::error::Error;
 use crate::protocol::Version;
@@ -53,9 +53,35 @@ impl View {
     }
 }
 
+/// Decodes a value of the table. A remote client may have stored any bytes.
+pub(crate) fn decode_stored<V: Payload>(bytes: Bytes) -> Result<V, PayloadError> {
+    V::decode_limited(bytes, &DecodeBudget::for_stored_value())
+}
+
 pub(crate) fn decode<V: Payload>(key: &[u8], value: Option<Bytes>) -> Result<Option<V>, Error> {
     value
-        .map(V::decode)
+        .map(decode_stored)
         .transpose()
         .map_err(|problem| Error::of_key(key, problem))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    struct Chain(Option<Box<Chain>>);
+
+    #[test]
+    fn stored_value_is_refused_only_if_it_would_overflow_the_stack() {
+        let read = |levels| {
+            let bytes = [vec![1; levels], vec![0]].concat();
+            decode::<Chain>(b"key", Some(bytes.into())).map(drop)
+        };
+        read(200).unwrap(); // too deep for a new value
+        let refused = read(1_000_000).unwrap_err().to_string();
+        assert!(refused.contains("bytes of stack"), "{refused}");
+    }
 }

@@ -24,6 +24,7 @@ const GROWTH_MAX: usize = 8;
 /// `docs/state-machine.md`.
 #[derive(Debug)]
 pub struct DecodeBudget {
+    depth_max: u32,
     bytes_max: usize,
     bytes: Cell<usize>,
     /// The stack address at which the decoding has begun.
@@ -67,10 +68,20 @@ impl DecodeBudget {
     #[inline]
     pub fn new(encoded_bytes: usize) -> Self {
         Self {
+            depth_max: DEPTH_MAX,
             bytes_max: Self::BYTES_MIN.max(encoded_bytes.saturating_mul(GROWTH_MAX)),
             bytes: Cell::new(0),
             stack_start: Cell::new(0),
             exceeded: Cell::new(None),
+        }
+    }
+
+    /// Creates the budget of a value that a client has stored without a check of its type. It limits
+    /// only the stack, so that the value stays readable whatever the other limits are.
+    pub fn for_stored_value() -> Self {
+        Self {
+            depth_max: u32::MAX,
+            ..Self::new(usize::MAX)
         }
     }
 
@@ -122,7 +133,7 @@ impl DecodeBudget {
     fn check_depth(&self, depth: u32) -> Result<(), DecodeLimit> {
         if depth <= SHALLOW_DEPTH_MAX {
             Ok(())
-        } else if depth > DEPTH_MAX {
+        } else if depth > self.depth_max {
             self.exceed(DecodeLimit::Depth)
         } else if self.stack_start.get().abs_diff(stack_address()) > STACK_BYTES_MAX {
             self.exceed(DecodeLimit::Stack)
