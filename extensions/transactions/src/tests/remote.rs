@@ -319,12 +319,12 @@ async fn remote_table_with_invalid_setup_fails_with_remedy() {
             .contains("use the table of a host")
     );
 
-    members[0].listener = members[0]
-        .partitions
-        .listen("127.0.0.1:0", access())
-        .await
-        .unwrap();
-    let plain = builder(&members[..1], Permission::Write)
+    // A client finds the other hosts by itself, and takes the settings from any of them.
+    for member in &mut members {
+        let plain = member.partitions.listen("127.0.0.1:0", access());
+        member.listener = plain.await.unwrap();
+    }
+    let plain = builder(&members, Permission::Write)
         .connect()
         .await
         .unwrap();
