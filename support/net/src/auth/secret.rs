@@ -28,11 +28,8 @@ pub const PROOF_BYTES: usize = 32;
 
 /// A secret shared by several processes of a cluster, such as all members.
 ///
-/// On every connection both sides prove that they know the secret without sending it: by
-/// HMAC-SHA256 over both hello messages, each of which carries a fresh nonce.
-///
-/// A secret does not protect against an attacker who can modify connections: nothing is encrypted,
-/// and nothing after the handshake is authenticated. Where that matters, use TLS (feature `tls`).
+/// The secret authenticates both sides of each connection, and encrypts the connection with the
+/// Noise protocol. The secret itself is never sent.
 ///
 /// # Rotation
 ///
@@ -146,6 +143,11 @@ impl Secret {
     /// Returns the key of the current secret, for a proof.
     pub fn proving_key(&self) -> Key {
         self.keys().current.clone()
+    }
+
+    /// Returns the keys of all accepted secrets, beginning with the current secret.
+    pub fn accepted_keys(&self) -> Vec<Key> {
+        self.keys().accepted().cloned().collect()
     }
 
     /// Verifies the dialling side's proof against all accepted secrets. Returns the matching key,
@@ -278,7 +280,7 @@ impl Key {
             .is_ok()
     }
 
-    fn derive(&self, purpose: &str) -> [u8; DERIVED_BYTES] {
+    pub(crate) fn derive(&self, purpose: &str) -> [u8; DERIVED_BYTES] {
         let mut mac = Hmac::<Sha256>::new(&(*self.0).into());
         mac.update(b"quorate key for ");
         mac.update(purpose.as_bytes());
