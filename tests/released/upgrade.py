@@ -69,9 +69,9 @@ class Appender(Writer):
 class Counter(Writer):
     """A `kv client`, which keeps one session through the upgrade. Each of its increments takes effect exactly once."""
 
-    def __init__(self, key, kv, cluster):
+    def __init__(self, key, kv, cluster, *flags):
         super().__init__(key)
-        words = [kv, "client", "--servers", cluster.servers(), "--deadline", str(PATIENCE)]
+        words = [kv, "client", "--servers", cluster.servers(), "--deadline", str(PATIENCE), *flags]
         self.process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, bufsize=1)
 
     def run(self):

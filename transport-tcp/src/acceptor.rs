@@ -91,8 +91,9 @@ impl Acceptor {
         if !self.registry.knows(handshake.peer) {
             return; // the peer was removed during the handshake
         }
+        let revoked = handshake.revoked(&self.registry);
         let reader = Reader::new(socket, handshake, process, &self.registry);
-        let reader = self.readers.spawn(reader.run().in_current_span());
+        let reader = self.readers.spawn(reader.run(revoked).in_current_span());
         if let Some(older) = self.current.insert(key, reader) {
             older.abort();
         }
@@ -131,8 +132,8 @@ async fn accept_handshake(
 ) -> Result<InboundConnection, CloseReason> {
     let wait_max = registry.config.handshake_timeout;
     let handshake = async {
-        let mut socket = registry.security.accept(stream).await?;
-        let (handshake, process) = Handshake::accept(&mut socket, source, registry).await?;
+        let socket = registry.security.accept(stream).await?;
+        let (socket, handshake, process) = Handshake::accept(socket, source, registry).await?;
         Ok(InboundConnection {
             socket,
             handshake,

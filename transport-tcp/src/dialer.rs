@@ -1,11 +1,12 @@
 //! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued
 //! frames.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_consensus_api::{Frame, Lane, NodeId, TransportEvent};
+use quorate_lock::lock;
 use quorate_net::{ByteStream, Dialer as _, SharedDialer, Socket, printable};
 use quorate_retry::Backoff;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -20,13 +21,13 @@ use crate::decoder::Decoder;
 use crate::dialled_process::DialledProcess;
 use crate::frame::{FrameError, Kind};
 use crate::handshake::Handshake;
-use crate::hello::Purpose;
+use crate::hello::{Purpose, SecretUse};
 use crate::idle_timer::IdleTimer;
 use crate::outbox::Outbox;
 use crate::peer_addresses::{PeerAddresses, Sources};
 use crate::rate_limit::RateLimit;
 use crate::registry::Registry;
-use crate::security::refusal_from_tls_alert;
+use crate::security::{Protection, refusal_from_tls_alert};
 
 /// Maintains an outbound connection to a peer: connects, runs the handshake, writes frames, and
 /// reconnects with backoff.
@@ -46,8 +47,8 @@ pub(crate) struct Dialer {
     pub(crate) large_outbox: Arc<Outbox>,
     /// Whether an attempt has recorded a refusal since this dialer last found no listener.
     pub(crate) has_recorded_refusal: AtomicBool,
-    /// Whether the peer's consensus connection is open and uses TLS.
-    pub(crate) has_tls_connection: Arc<AtomicBool>,
+    /// The credentials of the peer's consensus connection.
+    pub(crate) protection: Arc<Mutex<Protection>>,
 }
 
 /// An outbound connection whose handshake succeeded.
@@ -125,13 +126,19 @@ impl Dialer {
                 );
                 if self.purpose == Purpose::Consensus {
                     self.registry.set_dialled(self.peer, Arc::clone(&process));
-                    let uses_tls = !matches!(socket, Socket::Plain(_));
-                    self.has_tls_connection.store(uses_tls, Ordering::Relaxed);
+                    *lock(&self.protection) = Protection {
+                        has_tls: socket.uses_tls(),
+                        has_secret: handshake.agreement.secret_use != SecretUse::None,
+                    };
                 }
                 self.on_connected(&handshake);
                 *was_connected = self.purpose == Purpose::Consensus;
                 let since = Instant::now();
-                let close_reason = self.serve(socket, handshake, &process, pongs).await;
+                let revoked = handshake.revoked(&self.registry);
+                let close_reason = tokio::select! {
+                    close_reason = self.serve(socket, handshake, &process, pongs) => close_reason,
+                    close_reason = revoked => close_reason,
+                };
                 self.on_disconnected(&close_reason);
                 since.elapsed()
             }
@@ -282,24 +289,13 @@ impl Dialer {
         let socket = security
             .connect(stream, identity, self.peer, self.streams.server_name(name))
             .await?;
-        let mut socket = match socket {
+        let socket = match socket {
             Some(socket) => socket,
             None => Socket::Plain(self.streams.dial(address).await?),
         };
-        let key = security
-            .secret
-            .as_ref()
-            .map(quorate_net::Secret::proving_key);
-        let handshake = Handshake::connect(
-            &mut socket,
-            &self.registry,
-            self.peer,
-            self.purpose,
-            key.as_ref(),
-        )
-        .await
-        .map_err(|close_reason| refusal_from_tls_alert(close_reason, identity.node, self.peer))?;
-        Ok((socket, handshake))
+        Handshake::connect(socket, &self.registry, self.peer, self.purpose)
+            .await
+            .map_err(|close_reason| refusal_from_tls_alert(close_reason, identity.node, self.peer))
     }
 
     /// Opens the outbox, and reports a new consensus connection to the node.
@@ -344,7 +340,7 @@ impl Dialer {
             debug!(%peer, address, ?purpose, reason = %close_reason, "connection lost");
             return self.outbox.clear();
         }
-        self.has_tls_connection.store(false, Ordering::Relaxed);
+        *lock(&self.protection) = Protection::default();
         self.large_outbox.close();
         if self.outbox.close() {
             info!(%peer, address, reason = %close_reason, "unreachable");
@@ -384,8 +380,7 @@ impl Dialer {
     ) -> CloseReason {
         let socket = match socket {
             Socket::Plain(stream) => stream.into_tcp().map_err(Socket::Plain),
-            #[cfg(feature = "tls")]
-            socket @ Socket::Tls(_) => Err(socket),
+            socket => Err(socket),
         };
         match socket {
             // The halves of a TCP stream need no lock.

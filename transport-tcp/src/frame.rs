@@ -45,8 +45,8 @@ pub(crate) enum Kind {
     Message = 3,
     Ping = 4,
     Pong = 5,
-    /// A proof that the sender knows the shared secret. Follows the hello if both sides have a
-    /// secret.
+    /// A message of the Noise handshake, or a MAC of release 0.1.3. Follows the hello if both sides
+    /// have a secret.
     Proof = 6,
     /// Tells the caller that its bytes keep arriving, although a frame is still incomplete.
     Receiving = 7,

@@ -1,18 +1,21 @@
 //! The handshake: a hello in each direction, or a hello and a refusal, in one round trip. With a
-//! shared secret a proof in each direction follows, in a second round trip.
+//! shared secret the Noise handshake follows in a second round trip, with the hellos as its
+//! prologue.
 
+use std::future::pending;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_consensus_api::{Frame, Incarnation, NodeId, StoreId};
-use quorate_net::{ByteStream, Key, Side, Socket};
+use quorate_net::noise::{self, Initiator, Session};
+use quorate_net::{ByteStream, Secret, Side, Socket};
 use tokio::io::AsyncWriteExt;
 
 use crate::caller::Caller;
 use crate::close_reason::CloseReason;
 use crate::decoder::Decoder;
 use crate::frame::{FrameEncoder, FrameError, Kind};
-use crate::hello::{Agreement, HANDSHAKE_BYTES_MAX, Hello, Purpose};
+use crate::hello::{Agreement, HANDSHAKE_BYTES_MAX, Hello, Purpose, SecretUse};
 use crate::peer_processes::PeerProcess;
 use crate::refusal::{Refusal, decode_refusal};
 use crate::registry::Registry;
@@ -30,15 +33,14 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    /// Runs the dialling side of the handshake. `key` proves the shared secret, if a secret is
-    /// configured.
+    /// Runs the dialling side of the handshake. Returns the socket for all further frames.
     pub(crate) async fn connect(
-        socket: &mut Socket<ByteStream>,
+        socket: Socket<ByteStream>,
         registry: &Registry,
         peer: NodeId,
         purpose: Purpose,
-        key: Option<&Key>,
-    ) -> Result<Self, CloseReason> {
+    ) -> Result<(Socket<ByteStream>, Self), CloseReason> {
+        let me = registry.identity.node;
         let local_hello = registry.hello(peer, purpose)?;
         let mut peer_io = HandshakeIo::new(socket);
         let sent: Bytes = local_hello.encode().into();
@@ -49,32 +51,33 @@ impl Handshake {
             return Err(FrameError::Malformed { what: "answer" }.into());
         }
         let agreement = peer_hello.agree(&local_hello)?;
-        if agreement.proofs
-            && let Some(key) = key
-        {
-            let proof = key.proof(Side::Caller, &sent, &received);
-            peer_io
-                .send(Kind::Proof, Bytes::copy_from_slice(&proof))
-                .await?;
-            let proof = peer_io.receive(Kind::Proof).await?;
-            if !key.is_proof(&proof, Side::Called, &sent, &received) {
-                return Err(Refusal::WrongSecret {
-                    me: local_hello.from,
-                    peer,
-                }
-                .into());
+        if let Some(secret) = agreed_secret(registry, peer, agreement)? {
+            let key = secret.proving_key();
+            let is_authentic = if agreement.secret_use == SecretUse::Noise {
+                let (initiator, request) = Initiator::start(&key, &[&sent, &received])?;
+                peer_io.send_proof(&request).await?;
+                peer_io.session = initiator.finish(&peer_io.receive(Kind::Proof).await?);
+                peer_io.session.is_some()
+            } else {
+                let proof = key.proof(Side::Caller, &sent, &received);
+                peer_io.send_proof(&proof).await?;
+                let proof = peer_io.receive(Kind::Proof).await?;
+                key.is_proof(&proof, Side::Called, &sent, &received)
+            };
+            if !is_authentic {
+                return Err(Refusal::WrongSecret { me, peer }.into());
             }
         }
-        Ok(peer_io.finish(&peer_hello, agreement))
+        peer_io.finish(&peer_hello, agreement)
     }
 
-    /// Runs the accepting side of the handshake, and also returns the peer's process. A refusal is
-    /// sent to the peer and reported to the node.
+    /// Runs the accepting side of the handshake. Returns the socket for all further frames, and the
+    /// peer's process. A refusal is sent to the peer and reported to the node.
     pub(crate) async fn accept(
-        socket: &mut Socket<ByteStream>,
+        socket: Socket<ByteStream>,
         source: Caller,
         registry: &Registry,
-    ) -> Result<(Self, Arc<PeerProcess>), CloseReason> {
+    ) -> Result<(Socket<ByteStream>, Self, Arc<PeerProcess>), CloseReason> {
         let mut peer_io = HandshakeIo::new(socket);
         let received = peer_io.receive(Kind::Hello).await?;
         let peer_hello = Hello::decode(&received)?;
@@ -93,14 +96,31 @@ impl Handshake {
                 Err(refusal.into())
             }
             Err(close_reason) => Err(close_reason),
-            Ok((agreement, process)) => Ok((peer_io.finish(&peer_hello, agreement), process)),
+            Ok((agreement, process)) => {
+                let (socket, handshake) = peer_io.finish(&peer_hello, agreement)?;
+                Ok((socket, handshake, process))
+            }
         }
     }
 
-    /// Checks the peer's hello, responds with this node's hello, and exchanges proofs if a secret
-    /// is configured.
+    /// Returns a future that completes once this node would refuse this handshake.
+    pub(crate) fn revoked(&self, registry: &Registry) -> impl Future<Output = CloseReason> + use<> {
+        let (me, peer) = (registry.identity.node, self.peer);
+        let is_old = self.agreement.secret_use == SecretUse::Macs;
+        let mut refuses_old = registry.security.refuses_old_members.subscribe();
+        async move {
+            // A node that restarts learns only from its log that all members were upgraded.
+            if is_old && refuses_old.wait_for(|refuses| *refuses).await.is_ok() {
+                return Refusal::OldHandshake { me, peer }.into();
+            }
+            pending().await
+        }
+    }
+
+    /// Checks the peer's hello, responds with this node's hello, and authenticates the peer if both
+    /// have a secret.
     async fn accept_hello(
-        peer_io: &mut HandshakeIo<'_>,
+        peer_io: &mut HandshakeIo,
         registry: &Registry,
         received: &Bytes,
         peer_hello: &Hello,
@@ -110,7 +130,7 @@ impl Handshake {
         let peer = peer_hello.from;
         registry
             .security
-            .check_caller(peer_io.socket, &registry.identity, peer)?;
+            .check_caller(&peer_io.socket, &registry.identity, peer)?;
         let local_hello = registry.hello(peer, peer_hello.purpose)?;
         let agreement = peer_hello
             .agree(&local_hello)
@@ -132,45 +152,68 @@ impl Handshake {
                 refusal => refusal,
             })?;
         let sent: Bytes = local_hello.encode().into();
-        let secret = if agreement.proofs {
-            registry.security.secret.as_ref()
-        } else {
-            None
-        };
         // A caller that must prove the secret is admitted only after its proof.
-        let Some(secret) = secret else {
+        let Some(secret) = agreed_secret(registry, peer, agreement)? else {
             let process = registry.admit_process(peer_hello, source).await?;
             peer_io.send(Kind::Hello, sent).await?;
             return Ok((agreement, process));
         };
         peer_io.send(Kind::Hello, sent.clone()).await?;
         let proof = peer_io.receive(Kind::Proof).await?;
-        let Some(key) = secret.verify(&proof, received, &sent) else {
-            return Err(Refusal::WrongSecret { me, peer }.into());
+        let wrong_secret = Refusal::WrongSecret { me, peer };
+        let response = if agreement.secret_use == SecretUse::Noise {
+            let accepted = noise::respond(secret, &[received, &sent], &proof)?;
+            let accepted = accepted.ok_or(wrong_secret)?;
+            peer_io.session = Some(accepted.session);
+            accepted.response.to_vec()
+        } else {
+            let key = secret.verify(&proof, received, &sent).ok_or(wrong_secret)?;
+            key.proof(Side::Called, received, &sent).to_vec()
         };
         let process = registry.admit_process(peer_hello, source).await?;
-        let proof = key.proof(Side::Called, received, &sent);
-        peer_io
-            .send(Kind::Proof, Bytes::copy_from_slice(&proof))
-            .await?;
+        peer_io.send_proof(&response).await?;
         Ok((agreement, process))
     }
 }
 
-/// One side of a handshake in progress.
-struct HandshakeIo<'a> {
-    socket: &'a mut Socket<ByteStream>,
-    encoder: FrameEncoder,
-    decoder: Decoder,
+/// Returns the secret that the connection with `peer` uses, if any.
+fn agreed_secret(
+    registry: &Registry,
+    peer: NodeId,
+    agreement: Agreement,
+) -> Result<Option<&Secret>, Refusal> {
+    let security = &registry.security;
+    match agreement.secret_use {
+        SecretUse::None => Ok(None),
+        SecretUse::Macs if *security.refuses_old_members.borrow() => {
+            let me = registry.identity.node;
+            Err(Refusal::OldHandshake { me, peer })
+        }
+        SecretUse::Macs | SecretUse::Noise => Ok(security.secret.as_ref()),
+    }
 }
 
-impl<'a> HandshakeIo<'a> {
-    fn new(socket: &'a mut Socket<ByteStream>) -> Self {
+/// One side of a handshake in progress.
+struct HandshakeIo {
+    socket: Socket<ByteStream>,
+    encoder: FrameEncoder,
+    decoder: Decoder,
+    /// The keys for the frames after the handshake.
+    session: Option<Session>,
+}
+
+impl HandshakeIo {
+    fn new(socket: Socket<ByteStream>) -> Self {
         Self {
             socket,
             encoder: FrameEncoder::new(),
             decoder: Decoder::new(HANDSHAKE_BYTES_MAX),
+            session: None,
         }
+    }
+
+    async fn send_proof(&mut self, proof: &[u8]) -> Result<(), CloseReason> {
+        self.send(Kind::Proof, Bytes::copy_from_slice(proof)).await
     }
 
     async fn send(&mut self, kind: Kind, payload: Bytes) -> Result<(), CloseReason> {
@@ -197,22 +240,35 @@ impl<'a> HandshakeIo<'a> {
             if let Some(frame) = self.decoder.next()? {
                 return Ok(frame);
             }
-            if self.decoder.fill(self.socket).await? == 0 {
+            if self.decoder.fill(&mut self.socket).await? == 0 {
                 return Err(CloseReason::Closed);
             }
         }
     }
 
-    /// Finishes the handshake: switches encoder and decoder to the negotiated parameters.
-    fn finish(self, peer_hello: &Hello, agreement: Agreement) -> Handshake {
+    /// Finishes the handshake: switches the socket, the encoder and the decoder to the negotiated
+    /// parameters.
+    fn finish(
+        self,
+        peer_hello: &Hello,
+        agreement: Agreement,
+    ) -> Result<(Socket<ByteStream>, Handshake), CloseReason> {
         let Self {
+            mut socket,
             mut encoder,
             mut decoder,
-            ..
+            session,
         } = self;
+        if let Some(session) = session {
+            // The decoder would take these unencrypted bytes for frames of the peer.
+            if decoder.has_partial_frame() {
+                return Err(FrameError::Malformed { what: "proof" }.into());
+            }
+            socket = socket.encrypted(session);
+        }
         encoder.agree(agreement.version);
         decoder.agree(agreement.version, agreement.frame_bytes_max);
-        Handshake {
+        let handshake = Handshake {
             peer: peer_hello.from,
             incarnation: peer_hello.incarnation,
             store: peer_hello.store,
@@ -220,6 +276,7 @@ impl<'a> HandshakeIo<'a> {
             agreement,
             encoder,
             decoder,
-        }
+        };
+        Ok((socket, handshake))
     }
 }

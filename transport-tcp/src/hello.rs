@@ -41,11 +41,13 @@ pub(crate) mod feature {
     /// The sender accepts frames of any group, and skips the frames of groups that it does not
     /// have.
     pub(crate) const GROUPS: u32 = 1;
-    /// The sender proves a shared secret in the handshake, and requires the same of the receiver.
+    /// The sender has a shared secret. It demands this feature unless the secret is optional.
     pub(crate) const SECRET: u32 = 2;
     /// The sender accepts connections with the purpose [`Large`](super::Purpose::Large). Every
     /// supported release offers this feature, and no release before 0.1.3 does.
     pub(crate) const LARGE: u32 = 4;
+    /// The sender encrypts with its secret. Release 0.1.3 does not offer this feature.
+    pub(crate) const NOISE: u32 = 8;
 }
 
 /// The lanes that a connection carries. A node dials each peer once per purpose.
@@ -78,7 +80,7 @@ pub(crate) struct Hello {
     pub(crate) offers: u32,
     /// The features that the receiver must have.
     pub(crate) demands: u32,
-    /// Random for each connection; zeros if no proof is needed.
+    /// Random for each connection; zeros without a secret.
     pub(crate) nonce: [u8; NONCE_BYTES],
     /// The port that the sender listens on, for messages to the operator; 0 if it is unknown.
     pub(crate) port: u16,
@@ -89,8 +91,18 @@ pub(crate) struct Hello {
 pub(crate) struct Agreement {
     pub(crate) version: u8,
     pub(crate) frame_bytes_max: usize,
-    /// Both sides must prove that they know the shared secret.
-    pub(crate) proofs: bool,
+    pub(crate) secret_use: SecretUse,
+}
+
+/// How a connection uses the shared secret.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum SecretUse {
+    /// A side has no secret.
+    None,
+    /// The sides exchange MACs, and encrypt nothing, because the peer runs release 0.1.3.
+    Macs,
+    /// A Noise handshake authenticates both sides, and all further bytes are encrypted.
+    Noise,
 }
 
 impl Hello {
@@ -117,10 +129,12 @@ impl Hello {
         }
     }
 
-    /// Offers and requires a proof of the shared secret. `nonce` must be fresh.
-    pub(crate) fn with_proof(mut self, nonce: [u8; NONCE_BYTES]) -> Self {
-        self.offers |= feature::SECRET;
-        self.demands |= feature::SECRET;
+    /// Offers the shared secret, and demands it unless it is optional. `nonce` must be fresh.
+    pub(crate) fn with_secret(mut self, nonce: [u8; NONCE_BYTES], is_optional: bool) -> Self {
+        self.offers |= feature::SECRET | feature::NOISE;
+        if !is_optional {
+            self.demands |= feature::SECRET;
+        }
         self.nonce = nonce;
         self
     }
@@ -264,11 +278,16 @@ impl Hello {
         self.check_demands_of(local_hello)?;
         local_hello.check_demands_of(self)?;
         let frame_bytes_max = self.frame_bytes_max.min(local_hello.frame_bytes_max) as usize;
-        let proofs = (self.demands | local_hello.demands) & feature::SECRET != 0;
+        // The MACs cover both hellos too, so nobody can remove an offer of Noise on the way.
+        let secret_use = match self.offers & local_hello.offers {
+            common if common & feature::SECRET == 0 => SecretUse::None,
+            common if common & feature::NOISE == 0 => SecretUse::Macs,
+            _ => SecretUse::Noise,
+        };
         Ok(Agreement {
             version,
             frame_bytes_max,
-            proofs,
+            secret_use,
         })
     }
 

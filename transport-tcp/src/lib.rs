@@ -2,9 +2,9 @@
 //! [`Tcp`] implements [`Transport`](quorate_consensus_api::Transport).
 //!
 //! TLS (feature `tls`) adds encryption and mutual authentication by certificates. With a
-//! [`Secret`], only nodes that know the secret can connect. Without either, the handshake only
-//! prevents accidental connections between clusters and does not stop an attacker: use a trusted
-//! network.
+//! [`Secret`], only nodes that know the secret can connect, and their connections are encrypted.
+//! Without either, the handshake only prevents accidental connections between clusters, and does
+//! not stop an attacker.
 //!
 //! # Overview
 //!

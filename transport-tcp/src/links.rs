@@ -2,13 +2,14 @@
 //! has its own outbox (send queue).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 
 use quorate_consensus_api::{
     ConnectionState, Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError,
     StoreId,
 };
+use quorate_lock::lock;
 use quorate_net::SharedDialer;
 use quorate_net::internal::PortTask;
 use tokio::runtime::Handle;
@@ -22,6 +23,7 @@ use crate::outbox::Outbox;
 use crate::peer_addresses::PeerAddresses;
 use crate::peers::Peers;
 use crate::registry::Registry;
+use crate::security::{Protection, UnprotectedPeers};
 
 /// The outboxes and dialer tasks of all peers. Dropping `Links` aborts all tasks of the transport.
 #[derive(Debug)]
@@ -50,8 +52,7 @@ struct Link {
     /// The outbox for large frames. It is open while the consensus connection is, if the peer
     /// accepts a connection for large frames.
     large: Arc<Outbox>,
-    /// Whether the consensus connection is open and uses TLS.
-    has_tls_connection: Arc<AtomicBool>,
+    protection: Arc<Mutex<Protection>>,
     dialers: [AbortHandle; 3],
 }
 
@@ -116,7 +117,7 @@ impl Links {
         let consensus = Arc::new(Outbox::new(&self.registry.config));
         let bulk = Arc::new(Outbox::new(&self.registry.config));
         let large = Arc::new(Outbox::new(&self.registry.config));
-        let has_tls_connection = Arc::new(AtomicBool::new(false));
+        let protection = Arc::default();
         let mut dial = |purpose, outbox: &Arc<Outbox>| {
             let dialer = Dialer {
                 registry: Arc::clone(&self.registry),
@@ -127,7 +128,7 @@ impl Links {
                 outbox: Arc::clone(outbox),
                 large_outbox: Arc::clone(&large),
                 has_recorded_refusal: AtomicBool::new(false),
-                has_tls_connection: Arc::clone(&has_tls_connection),
+                protection: Arc::clone(&protection),
             };
             self.tasks
                 .spawn_on(dialer.run().in_current_span(), &self.runtime)
@@ -144,7 +145,7 @@ impl Links {
                 consensus,
                 bulk,
                 large,
-                has_tls_connection,
+                protection,
                 dialers,
             },
         );
@@ -191,13 +192,16 @@ impl Links {
         }
     }
 
-    /// Returns the peers that are unreachable, or connected without TLS.
-    pub(crate) fn peers_without_tls(&self) -> Vec<NodeId> {
-        self.by_peer
-            .iter()
-            .filter(|(_, link)| !link.has_tls_connection.load(Ordering::Relaxed))
-            .map(|(peer, _)| *peer)
-            .collect()
+    pub(crate) fn unprotected_peers(&self) -> UnprotectedPeers {
+        let without = |has: fn(Protection) -> bool| {
+            let links = self.by_peer.iter();
+            let lacking = links.filter(|(_, link)| !has(*lock(&link.protection)));
+            lacking.map(|(peer, _)| *peer).collect()
+        };
+        UnprotectedPeers {
+            without_tls: without(|it| it.has_tls),
+            without_secret: without(|it| it.has_secret),
+        }
     }
 
     pub(crate) fn connections(&self) -> Vec<PeerConnection> {

@@ -75,8 +75,13 @@ impl Reader {
         }
     }
 
-    pub(crate) async fn run(mut self) {
-        match self.read().await {
+    /// Reads until the connection ends, or `revoked` completes.
+    pub(crate) async fn run(mut self, revoked: impl Future<Output = CloseReason>) {
+        let close_reason = tokio::select! {
+            close_reason = self.read() => close_reason,
+            close_reason = revoked => close_reason,
+        };
+        match close_reason {
             close_reason @ (CloseReason::Frame(_) | CloseReason::IdleTimeout { .. }) => {
                 self.registry
                     .log_closed_connection(self.peer, close_reason.name(), &close_reason);

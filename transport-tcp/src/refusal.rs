@@ -34,6 +34,10 @@ pub(crate) enum Refusal {
     )]
     UnsupportedRelease { me: NodeId, peer: NodeId },
     #[error(
+        "node {peer} runs quorate 0.1.3, whose secret encrypts nothing, and node {me} refuses it, because its cluster is new or was upgraded completely; upgrade node {peer}"
+    )]
+    OldHandshake { me: NodeId, peer: NodeId },
+    #[error(
         "node {peer} belongs to the cluster {theirs:?}, node {me} to {ours:?}; correct the name or the address"
     )]
     Cluster {
@@ -111,7 +115,7 @@ pub(crate) enum Refusal {
         features: u32,
     },
     #[error(
-        "node {demands} demands proof of a shared secret, and node {lacks} was given none; give all nodes the same"
+        "node {demands} demands proof of a shared secret, and node {lacks} was given none; give all nodes the same, with --secret-optional at first if the cluster runs without one"
     )]
     NoSecret { demands: NodeId, lacks: NodeId },
     #[error("node {peer} and node {me} were given different secrets; give all nodes the same")]
@@ -139,7 +143,7 @@ impl Refusal {
     /// Returns the reason code on the wire, which is also the key for throttling reports.
     pub(crate) const fn code(&self) -> u8 {
         match self {
-            Self::Version { .. } | Self::UnsupportedRelease { .. } => 1,
+            Self::Version { .. } | Self::UnsupportedRelease { .. } | Self::OldHandshake { .. } => 1,
             Self::Cluster { .. } => 2,
             Self::Engine { .. } => 3,
             Self::Address { .. } | Self::OwnAddress { .. } => 4,

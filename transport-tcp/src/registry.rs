@@ -114,7 +114,7 @@ impl Registry {
         let mut hello = Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX);
         hello.port = self.port;
         Ok(match self.security.nonce()? {
-            Some(nonce) => hello.with_proof(nonce),
+            Some(nonce) => hello.with_secret(nonce, self.security.is_secret_optional),
             None => hello,
         })
     }

@@ -2,9 +2,10 @@
 
 use std::io;
 
-use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_consensus_api::{Identity, NodeId, TransportError};
 use quorate_net::{ByteStream, Secret, Socket};
+use tokio::sync::watch;
 
 use crate::close_reason::CloseReason;
 use crate::hello::NONCE_BYTES;
@@ -16,8 +17,27 @@ use crate::tls::{self, Tls};
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Security {
     pub(crate) secret: Option<Secret>,
+    /// Whether peers without a secret are accepted too.
+    pub(crate) is_secret_optional: bool,
+    /// Whether the handshake of release 0.1.3 is refused. Clones share the value.
+    pub(crate) refuses_old_members: watch::Sender<bool>,
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<Tls>,
+}
+
+/// The peers that are unreachable, or whose connection lacks a credential.
+#[derive(Default, Debug)]
+pub(crate) struct UnprotectedPeers {
+    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS reports it"))]
+    pub(crate) without_tls: Vec<NodeId>,
+    pub(crate) without_secret: Vec<NodeId>,
+}
+
+/// The credentials that the consensus connection to a peer uses. Both are false while it is closed.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Protection {
+    pub(crate) has_tls: bool,
+    pub(crate) has_secret: bool,
 }
 
 #[cfg_attr(
@@ -41,14 +61,17 @@ impl Security {
         Ok(())
     }
 
-    /// Adds the state of TLS to a health check. This node has no TLS connection to
-    /// `peers_without_tls`.
-    pub(crate) fn check_health(&self, findings: &mut Findings, peers_without_tls: &[NodeId]) {
+    /// Adds the state of the credentials to a health check.
+    pub(crate) fn check_health(&self, findings: &mut Findings, peers: &UnprotectedPeers) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            tls.check_health(findings, peers_without_tls);
+            tls.check_health(findings, &peers.without_tls);
         }
-        let _ = (findings, peers_without_tls);
+        if self.is_secret_optional {
+            findings
+                .conditions
+                .push(optional_secret_condition(&peers.without_secret));
+        }
     }
 
     /// Returns a fresh nonce if a secret is configured.
@@ -108,8 +131,8 @@ impl Security {
                 Socket::Tls(stream) => {
                     tls::check_peer(local_tls, stream, &identity.cluster, me, peer)
                 }
-                Socket::Plain(_) if local_tls.is_optional() => Ok(()),
-                Socket::Plain(_) => Err(Refusal::Encryption {
+                _ if local_tls.is_optional() => Ok(()),
+                _ => Err(Refusal::Encryption {
                     problem: format!("node {me} demands TLS, and node {peer} called without"),
                 }),
             };
@@ -117,6 +140,23 @@ impl Security {
         let _ = (socket, identity, peer);
         Ok(())
     }
+}
+
+/// Returns the condition of a node whose secret is optional, with the operator's next step.
+fn optional_secret_condition(peers_without_secret: &[NodeId]) -> Condition {
+    let setting = "--secret-optional or Tcp::with_optional_secret";
+    let (state, remedy) = match peers_without_secret.first() {
+        None => (
+            "all other members have it".to_owned(),
+            format!("require it: restart one member at a time without {setting}"),
+        ),
+        Some(peer) => (
+            format!("there is no connection with it to node {peer}"),
+            format!("restart node {peer} with the secret, and with {setting}"),
+        ),
+    };
+    let cause = format!("the members' secret is optional, and {state}");
+    Condition::warning(ProblemKind::SecretOptional, cause, remedy)
 }
 
 /// Converts an I/O error during the handshake into a refusal if the error is a TLS alert. A peer's

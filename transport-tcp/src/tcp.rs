@@ -26,7 +26,7 @@ use crate::inbox::{Inbox, Item};
 use crate::links::Links;
 use crate::peers::Peers;
 use crate::registry::Registry;
-use crate::security::Security;
+use crate::security::{Security, UnprotectedPeers};
 #[cfg(feature = "tls")]
 use crate::tls::Tls;
 
@@ -154,11 +154,24 @@ impl Tcp {
         Self { config, ..self }
     }
 
-    /// Accepts only nodes that know `secret`. Keep a clone to [reload](Secret::reload) the secret.
-    /// Without effect once attached.
+    /// Accepts only nodes that know `secret`, and encrypts all connections with it. Keep a clone to
+    /// [reload](Secret::reload) the secret. Without effect once attached.
     #[must_use]
     pub fn with_secret(mut self, secret: Secret) -> Self {
         self.security.secret = Some(secret);
+        self.security.is_secret_optional = false;
+        self
+    }
+
+    /// Uses `secret` with the nodes that have a secret, and still connects to the other nodes. With
+    /// this method, a running cluster gains its first secret: restart one node at a time with it,
+    /// and then one node at a time with [`with_secret`](Self::with_secret).
+    ///
+    /// An optional secret keeps nobody out, so the node reports the problem `secret_optional`.
+    #[must_use]
+    pub fn with_optional_secret(mut self, secret: Secret) -> Self {
+        self.security.secret = Some(secret);
+        self.security.is_secret_optional = true;
         self
     }
 
@@ -377,12 +390,16 @@ impl Transport for Tcp {
         }
     }
 
+    fn refuse_old_members(&self, refuses: bool) {
+        self.security.refuses_old_members.send_replace(refuses);
+    }
+
     fn check_health(&self, findings: &mut Findings) {
-        let peers_without_tls = match &*self.stage() {
-            Stage::Bound(_) => Vec::new(),
-            Stage::Attached(links) => links.peers_without_tls(),
+        let peers = match &*self.stage() {
+            Stage::Bound(_) => UnprotectedPeers::default(),
+            Stage::Attached(links) => links.unprotected_peers(),
         };
-        self.security.check_health(findings, &peers_without_tls);
+        self.security.check_health(findings, &peers);
     }
 
     fn peers(&self) -> Vec<PeerConnection> {

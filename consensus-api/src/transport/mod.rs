@@ -333,6 +333,13 @@ pub trait Transport: Send + 'static {
         let _ = (node, store);
     }
 
+    /// Sets whether the transport refuses members of release 0.1.3, whose secret encrypts nothing.
+    /// The node passes `true` in a new cluster, and once all members are upgraded. The default does
+    /// nothing, for transports without secrets.
+    fn refuse_old_members(&self, refuses: bool) {
+        let _ = refuses;
+    }
+
     /// Returns the status of the connection to each peer, ordered by ID. The default returns an
     /// empty list.
     fn peers(&self) -> Vec<PeerConnection> {

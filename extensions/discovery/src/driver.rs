@@ -206,7 +206,7 @@ impl Driver {
         } else {
             from
         };
-        match self.cipher.decrypt(ciphertext) {
+        match self.cipher.decrypt(from, ciphertext) {
             Some(datagram) => self.agent.receive(self.began.elapsed(), from, datagram),
             None => self.rejected = Some((from, Instant::now())),
         }
@@ -316,7 +316,7 @@ impl Driver {
             }
         }
         for (to, datagram) in self.agent.take_outbox() {
-            if let Some(ciphertext) = self.cipher.encrypt(&datagram) {
+            for ciphertext in self.cipher.encrypt(to, &datagram) {
                 // Errors are ignored, because the protocols retransmit.
                 let _ = self.socket.send_to(&ciphertext, to).await;
             }

@@ -144,6 +144,7 @@ pub struct Upgrade {
     /// be behind.
     pub(crate) waited: Option<Duration>,
     pub(crate) has_agreed_schema: bool,
+    pub(crate) is_cluster_new: bool,
 }
 
 impl Upgrade {
@@ -151,6 +152,16 @@ impl Upgrade {
     /// release 0.1.3.
     pub(crate) const fn has_agreed_schema(&self) -> bool {
         self.has_agreed_schema
+    }
+
+    /// Returns whether the cluster is known to have begun after release 0.1.3.
+    pub(crate) const fn is_cluster_new(&self) -> bool {
+        self.is_cluster_new
+    }
+
+    /// Returns whether the cluster is known to have no member of release 0.1.3.
+    pub(crate) const fn has_no_old_members(&self) -> bool {
+        self.is_cluster_new || self.has_agreed_schema
     }
 
     /// Checks whether all members can apply a command that needs version `machine` of the state

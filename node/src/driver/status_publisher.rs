@@ -7,7 +7,7 @@ use quorate_consensus_api::{
     Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, StopCause, Time,
     Transport,
 };
-use quorate_replica::internal::log_field;
+use quorate_replica::internal::{UpgradeInternals, log_field};
 use quorate_replica::{Replica, Status, Upgrade};
 use tokio::sync::watch;
 
@@ -223,6 +223,7 @@ impl StatusPublisher {
             .is_none_or(|before| before.details != published.details)
         {
             let upgrade = replica.upgrade();
+            transport.refuse_old_members(upgrade.has_no_old_members());
             let placement = replica.leader_placement();
             let engine_priority = replica.engine().priority();
             self.channel.details.send_replace(StatusDetails {

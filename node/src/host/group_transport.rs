@@ -215,6 +215,10 @@ impl Transport for GroupTransport {
         self.if_group_zero(|transport| transport.set_store(node, store));
     }
 
+    fn refuse_old_members(&self, refuses: bool) {
+        self.if_group_zero(|transport| transport.refuse_old_members(refuses));
+    }
+
     fn peers(&self) -> Vec<PeerConnection> {
         self.if_group_zero(|transport| transport.peers())
     }

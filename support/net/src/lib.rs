@@ -7,6 +7,7 @@
 //! | directory | job | main items |
 //! |---|---|---|
 //! | `auth` | shared secrets and passwords | [`Secret`], [`secret_list`], [`saved`] |
+//! | `noise` | encryption with a secret | [`noise::Initiator`], [`noise::respond`] |
 //! | `tls` (feature `tls`) | certificates, their reload, and the handshake | `Reloadable`, `AcceptPolicy` |
 //! | `dial` | outbound connections | [`Dialer`], [`Resolver`] |
 //! | `port` | inbound connections | [`Incoming`], `AcceptLoop`, [`RefusalLog`] |
@@ -16,19 +17,8 @@
 //! A connection of any type is a [`ByteStream`], and TCP is the default. After the optional TLS
 //! handshake it is a [`Socket`].
 //!
-//! With a [`Secret`], each side sends a MAC over both sides' first messages ([`Key::proof`]). Each
-//! message holds a fresh nonce, so a proof cannot be replayed. The secret is never sent, logged or
-//! displayed.
-//!
-//! ```
-//! use quorate_net::{Secret, Side};
-//!
-//! # fn main() -> Result<(), quorate_consensus_api::TransportError> {
-//! let (caller, called) = (Secret::new([7; 32])?, Secret::new([7; 32])?);
-//! let proof = caller.proving_key().proof(Side::Caller, b"hello 1", b"hello 2");
-//! assert!(called.verify(&proof, b"hello 1", b"hello 2").is_some());
-//! # Ok(()) }
-//! ```
+//! A [`Secret`] authenticates and encrypts a socket with [`noise`]. The secret is never sent,
+//! logged or displayed. Release 0.1.3 only exchanges MACs ([`Key::proof`]), and encrypts nothing.
 
 mod auth;
 mod budget;
@@ -39,6 +29,7 @@ pub mod http;
 #[doc(hidden)]
 pub mod internal;
 mod log_throttle;
+pub mod noise;
 mod port;
 mod socket;
 #[cfg(feature = "tls")]

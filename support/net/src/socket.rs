@@ -1,4 +1,4 @@
-//! [`Socket`]: a connection with or without TLS.
+//! [`Socket`]: a connection with or without encryption.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,8 +10,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use crate::byte_stream::ByteStream;
+use crate::noise::{NoiseStream, Session};
 
-/// A connection with or without TLS.
+/// A connection with or without encryption.
 #[derive(Debug)]
 pub enum Socket<S = TcpStream> {
     /// A plaintext connection.
@@ -19,6 +20,8 @@ pub enum Socket<S = TcpStream> {
     /// A TLS connection.
     #[cfg(feature = "tls")]
     Tls(Box<TlsStream<S>>),
+    /// One of the other connections, encrypted with a secret.
+    Noise(Box<NoiseStream<Self>>),
 }
 
 /// The read half of a [`Socket`].
@@ -27,12 +30,29 @@ pub type Reader = Box<dyn AsyncRead + Send + Unpin>;
 pub type Writer = Box<dyn AsyncWrite + Send + Unpin>;
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
+    /// Encrypts all further bytes with the keys of `session`.
+    #[must_use]
+    pub fn encrypted(self, session: Session) -> Self {
+        Self::Noise(Box::new(NoiseStream::new(self, session)))
+    }
+
+    /// Returns whether the connection uses TLS.
+    pub fn uses_tls(&self) -> bool {
+        match self {
+            Self::Plain(_) => false,
+            #[cfg(feature = "tls")]
+            Self::Tls(_) => true,
+            Self::Noise(stream) => stream.get_ref().uses_tls(),
+        }
+    }
+
     /// Returns the underlying stream.
     pub fn get_ref(&self) -> &S {
         match self {
             Self::Plain(stream) => stream,
             #[cfg(feature = "tls")]
             Self::Tls(stream) => stream.get_ref().0,
+            Self::Noise(stream) => stream.get_ref().get_ref(),
         }
     }
 
@@ -46,6 +66,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
             },
             #[cfg(feature = "tls")]
             Self::Tls(stream) => boxed(split(stream)),
+            Self::Noise(stream) => boxed(split(stream)),
         }
     }
 }
@@ -56,6 +77,7 @@ impl From<Socket<Self>> for ByteStream {
             Socket::Plain(stream) => stream,
             #[cfg(feature = "tls")]
             Socket::Tls(stream) => Self::new(*stream),
+            Socket::Noise(stream) => Self::new(*stream),
         }
     }
 }
@@ -69,13 +91,14 @@ fn boxed(
     (Box::new(reader), Box::new(writer))
 }
 
-/// Evaluates `$call` on the stream of either `Socket` variant.
+/// Evaluates `$call` on the stream of any `Socket` variant.
 macro_rules! on_either {
     ($socket:expr, $stream:ident => $call:expr) => {
         match $socket {
             Socket::Plain($stream) => $call,
             #[cfg(feature = "tls")]
             Socket::Tls($stream) => $call,
+            Socket::Noise($stream) => $call,
         }
     };
 }

@@ -45,11 +45,14 @@ fn hello_matches_golden_bytes() {
 
 #[test]
 fn hello_with_secret_and_proof_match_golden_bytes() {
-    let hello = hello().with_proof([0xab; NONCE_BYTES]).encode();
+    let mut hello = hello().with_secret([0xab; NONCE_BYTES], false);
     assert_eq!(
-        hex(&hello[61..]),
-        format!("0700000002000000{}", "ab".repeat(32))
+        hex(&hello.encode()[61..]),
+        format!("0f00000002000000{}", "ab".repeat(32))
     );
+    // The hello and the proof of release 0.1.3.
+    hello.offers &= !feature::NOISE;
+    let hello = hello.encode();
     let secret = Secret::new("sixteen bytes ok").unwrap();
     let proof = secret
         .proving_key()
@@ -70,7 +73,7 @@ fn missing_required_feature_is_refused_on_both_sides() {
         store: StoreId(2),
         ..hello()
     };
-    let with_secret = peer_hello.clone().with_proof([1; NONCE_BYTES]);
+    let with_secret = peer_hello.clone().with_secret([1; NONCE_BYTES], false);
     let refusal = Refusal::NoSecret {
         demands: NodeId(2),
         lacks: NodeId(1),
@@ -93,16 +96,14 @@ fn missing_required_feature_is_refused_on_both_sides() {
         demands: 0,
         ..newer
     };
-    assert!(
-        !newer.agree(&local_hello).unwrap().proofs,
-        "a feature that is only offered is not used"
+    assert_eq!(
+        newer.agree(&local_hello).unwrap().secret_use,
+        SecretUse::None,
+        "a feature that only one side offers is not used"
     );
-    assert!(
-        with_secret
-            .agree(&local_hello.with_proof([2; NONCE_BYTES]))
-            .unwrap()
-            .proofs
-    );
+    let local_hello = local_hello.with_secret([2; NONCE_BYTES], true);
+    let agreement = with_secret.agree(&local_hello).unwrap();
+    assert_eq!(agreement.secret_use, SecretUse::Noise);
 }
 
 #[test]
@@ -186,7 +187,7 @@ fn negotiation_is_symmetric() {
     let agreement = Agreement {
         version: 4,
         frame_bytes_max: 60,
-        proofs: false,
+        secret_use: SecretUse::None,
     };
     assert_eq!(peer_hello.agree(&local_hello), Ok(agreement));
     assert_eq!(local_hello.agree(&peer_hello), Ok(agreement));

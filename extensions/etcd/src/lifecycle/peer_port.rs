@@ -7,6 +7,7 @@ use quorate::{Node, NodeId};
 use quorate_etcd::{Server, State};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit};
 use quorate_net::{ByteStream, Incoming};
+use quorate_node::internal::UpgradeInternals;
 use tokio::time::timeout;
 
 use super::roster::{Response, Roster, RosterProtocol};
@@ -56,9 +57,10 @@ pub(super) async fn respond(
         let node = node.clone();
         let server = server.clone();
         async move {
+            let accepts_old = !node.upgrade().has_no_old_members();
             // The caller logs the cause too, with the remedy.
             if let Err(error) = protocol
-                .respond(stream, &port, read_roster(&node, &server))
+                .respond(stream, &port, accepts_old, read_roster(&node, &server))
                 .await
             {
                 tracing::debug!("a roster query failed: {error}");

@@ -7,10 +7,12 @@
 //! ```text
 //! caller  PREAMBLE; u8: 1 if it asks for TLS, else 0
 //! member  PREAMBLE; u8: 1 if a TLS handshake follows, else 0
-//! caller  32 random bytes; proof of 32 bytes
+//! caller  24 random bytes, NOISE_MARK; proof of 32 bytes
+//! member  with a secret: u32::MAX; then both run the Noise handshake, and encrypt the rest
 //! member  u32 length, little-endian; a Response in JSON; proof of 32 bytes
 //! ```
-//! Without a secret, a proof consists of zeros.
+//! Without a secret, a proof consists of zeros. Release 0.1.3 neither sends nor notices the mark,
+//! which the caller's proof covers.
 
 use std::fmt::Display;
 use std::io;
@@ -21,7 +23,8 @@ use futures::stream::FuturesUnordered;
 use quorate::NodeId;
 use quorate_consensus_api::ClusterId;
 use quorate_etcd::PeerTls;
-use quorate_net::{ByteStream, Dialer, Key, PROOF_BYTES, Secret, Side};
+use quorate_net::noise::{self, Initiator, MESSAGE_BYTES};
+use quorate_net::{ByteStream, Dialer, Key, PROOF_BYTES, Secret, Side, Socket};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -30,12 +33,17 @@ use crate::flags::{PeerEncryption, Port, dialled_address, host};
 use crate::peers::{PREAMBLE, PeerDialer, preamble, read_preamble};
 
 const NONCE_BYTES: usize = 32;
+/// The end of the nonce of a caller that supports Noise.
+const NOISE_MARK: &[u8; 8] = b"noise v1";
+/// Takes the place of a response's length, and asks the caller for the Noise handshake.
+const NOISE_FOLLOWS: u32 = u32::MAX;
 const RESPONSE_BYTES_MAX: u32 = 4 << 20;
 /// Timeout of a whole query, on both sides. It exceeds the default deadline of a linearizable read.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for connecting to one of the addresses of a host.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 const WRONG_SECRET: &str = "the peer secrets differ; give all members the same --peer-secret-file";
+const OLD_CALLER: &str = "this member runs quorate-etcd 0.1.3, whose secret encrypts nothing, and the cluster refuses that; upgrade this member";
 
 /// The name, the ID and the members of a cluster, as of a linearizable read. A member requests the
 /// roster from its peers to learn its own ID, or to find out that it was removed.
@@ -91,6 +99,8 @@ pub(super) enum QueryError {
 pub(super) struct RosterProtocol {
     pub(super) tls: Option<PeerTls>,
     pub(super) secret: Option<Secret>,
+    /// Whether members without a secret are accepted too.
+    pub(super) is_secret_optional: bool,
     pub(super) encryption: PeerEncryption,
 }
 
@@ -166,11 +176,18 @@ impl RosterProtocol {
         let mut nonce = [0; NONCE_BYTES];
         let key = self.secret.as_ref().map(Secret::proving_key);
         getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
+        nonce[NONCE_BYTES - NOISE_MARK.len()..].copy_from_slice(NOISE_MARK);
         socket
             .write_all(&[nonce, proof(key.as_ref(), Side::Caller, &nonce, PREAMBLE)].concat())
             .await?;
         socket.flush().await?;
-        let length = socket.read_u32_le().await?;
+        let mut length = socket.read_u32_le().await?;
+        if length == NOISE_FOLLOWS
+            && let Some(key) = &key
+        {
+            socket = encrypt_as_caller(socket, key, &nonce).await?;
+            length = socket.read_u32_le().await?;
+        }
         if length > RESPONSE_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "its response would take {length} bytes"
@@ -180,18 +197,25 @@ impl RosterProtocol {
         let mut their_proof = [0; PROOF_BYTES];
         socket.read_exact(&mut json).await?;
         socket.read_exact(&mut their_proof).await?;
-        if key.is_some_and(|key| !key.is_proof(&their_proof, Side::Called, &nonce, &json)) {
+        let is_proven = |key: Key| key.is_proof(&their_proof, Side::Called, &nonce, &json);
+        if !key.is_none_or(is_proven) && !self.is_waived(&their_proof) {
             return Ok(Err(WRONG_SECRET.to_owned()));
         }
         Ok(serde_json::from_slice(&json)?)
     }
 
+    /// Returns whether `proof` comes from a member without a secret, and such members are accepted.
+    fn is_waived(&self, proof: &[u8; PROOF_BYTES]) -> bool {
+        self.is_secret_optional && *proof == [0; PROOF_BYTES]
+    }
+
     /// Runs the member's side of a query at `port`. Awaits `roster` only if the caller is
-    /// authenticated.
+    /// authenticated. `accepts_old` admits the secret of release 0.1.3.
     pub(super) async fn respond(
         &self,
         mut stream: ByteStream,
         port: &Port,
+        accepts_old: bool,
         roster: impl Future<Output = Response>,
     ) -> io::Result<()> {
         let respond = async {
@@ -207,7 +231,7 @@ impl RosterProtocol {
                     .accept(stream, false)
                     .await?;
             }
-            self.send_roster(stream, roster).await
+            self.send_roster(stream, accepts_old, roster).await
         };
         timeout(QUERY_TIMEOUT, respond).await?
     }
@@ -216,6 +240,7 @@ impl RosterProtocol {
     async fn send_roster(
         &self,
         mut socket: ByteStream,
+        accepts_old: bool,
         roster: impl Future<Output = Response>,
     ) -> io::Result<()> {
         let mut nonce = [0; NONCE_BYTES];
@@ -226,11 +251,14 @@ impl RosterProtocol {
             .secret
             .as_ref()
             .and_then(|secret| secret.verify(&their_proof, &nonce, PREAMBLE));
-        let is_authenticated = key.is_some() || self.secret.is_none();
-        let response = if is_authenticated {
-            roster.await
-        } else {
-            Err(WRONG_SECRET.to_owned())
+        let response = match (&self.secret, &key) {
+            (Some(secret), Some(_)) if nonce.ends_with(NOISE_MARK) => {
+                socket = encrypt_as_member(socket, secret, &nonce).await?;
+                roster.await
+            }
+            (Some(_), Some(_)) if !accepts_old => Err(OLD_CALLER.to_owned()),
+            (Some(_), None) if !self.is_waived(&their_proof) => Err(WRONG_SECRET.to_owned()),
+            _ => roster.await,
         };
         let json = serde_json::to_vec(&response)?;
         let length = u32::try_from(json.len())
@@ -242,6 +270,37 @@ impl RosterProtocol {
             .await?;
         socket.shutdown().await
     }
+}
+
+async fn encrypt_as_caller(
+    mut stream: ByteStream,
+    key: &Key,
+    nonce: &[u8],
+) -> io::Result<ByteStream> {
+    let (initiator, mut message) = Initiator::start(key, &[PREAMBLE, nonce])?;
+    stream.write_all(&message).await?;
+    stream.flush().await?;
+    stream.read_exact(&mut message).await?;
+    let session = initiator
+        .finish(&message)
+        .ok_or_else(|| io::Error::other(WRONG_SECRET))?;
+    Ok(Socket::Plain(stream).encrypted(session).into())
+}
+
+async fn encrypt_as_member(
+    mut stream: ByteStream,
+    secret: &Secret,
+    nonce: &[u8],
+) -> io::Result<ByteStream> {
+    stream.write_u32_le(NOISE_FOLLOWS).await?;
+    stream.flush().await?;
+    let mut request = [0; MESSAGE_BYTES];
+    stream.read_exact(&mut request).await?;
+    let accepted = noise::respond(secret, &[PREAMBLE, nonce], &request)?;
+    let accepted = accepted.ok_or_else(|| io::Error::other(WRONG_SECRET))?;
+    stream.write_all(&accepted.response).await?;
+    stream.flush().await?;
+    Ok(Socket::Plain(stream).encrypted(accepted.session).into())
 }
 
 /// Returns the proof that `side` knows the peer secret, or zeros without a secret.
@@ -295,6 +354,7 @@ mod tests {
         RosterProtocol {
             tls: None,
             secret: secret.map(|secret| Secret::new(secret.repeat(16)).unwrap()),
+            is_secret_optional: false,
             encryption: PeerEncryption::OnDemand,
         }
     }
@@ -333,7 +393,7 @@ mod tests {
                     protocols: quorate_etcd::Protocols::All,
                 };
                 with_secret(member)
-                    .respond(stream, &port, async { Ok(roster()) })
+                    .respond(stream, &port, false, async { Ok(roster()) })
                     .await
                     .unwrap();
             };
@@ -351,6 +411,45 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn optional_secret_admits_member_without_secret_but_no_other_secret() {
+        let optional = RosterProtocol {
+            is_secret_optional: true,
+            ..with_secret(Some("a"))
+        };
+        for (other, succeeds) in [(None, true), (Some("a"), true), (Some("b"), false)] {
+            let other = with_secret(other);
+            for (caller, member) in [(&optional, &other), (&other, &optional)] {
+                let (near, far) = duplex(1024);
+                let respond =
+                    member.send_roster(ByteStream::new(far), false, async { Ok(roster()) });
+                let (response, _) = tokio::join!(caller.request(ByteStream::new(near)), respond);
+                assert_eq!(response.unwrap().is_ok(), succeeds);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn caller_of_last_release_gets_roster_only_while_accepted() {
+        let member = with_secret(Some("a"));
+        let key = member.secret.as_ref().unwrap().proving_key();
+        let nonce = [7; NONCE_BYTES];
+        for accepts_old in [true, false] {
+            let (mut caller, far) = duplex(1024);
+            let query = [nonce, key.proof(Side::Caller, &nonce, PREAMBLE)].concat();
+            caller.write_all(&query).await.unwrap();
+            let respond =
+                member.send_roster(ByteStream::new(far), accepts_old, async { Ok(roster()) });
+            respond.await.unwrap();
+            let mut response = Vec::new();
+            caller.read_to_end(&mut response).await.unwrap();
+            assert_eq!(
+                String::from_utf8_lossy(&response).contains("Node-7"),
+                accepts_old
+            );
+        }
+    }
+
     proptest! {
         #[test]
         fn arbitrary_bytes_pass_neither_side(length in 0..200_u32, rest in prop::collection::vec(any::<u8>(), 0..300)) {
@@ -363,7 +462,7 @@ mod tests {
                     stream.shutdown().await.unwrap();
                 }
                 assert!(!matches!(protocol.request(ByteStream::new(to_member)).await, Ok(Ok(_))));
-                let _ = protocol.send_roster(ByteStream::new(to_caller), async { panic!("the roster was read") }).await;
+                let _ = protocol.send_roster(ByteStream::new(to_caller), true, async { panic!("the roster was read") }).await;
             });
         }
     }

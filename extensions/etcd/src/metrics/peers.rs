@@ -224,6 +224,10 @@ impl<T: Transport> Transport for MeteredTransport<T> {
         self.transport.set_store(node, store);
     }
 
+    fn refuse_old_members(&self, refuses: bool) {
+        self.transport.refuse_old_members(refuses);
+    }
+
     fn peers(&self) -> Vec<PeerConnection> {
         self.transport.peers()
     }

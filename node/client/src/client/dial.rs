@@ -125,19 +125,14 @@ impl Target<'_> {
             error: Error::handshake_failed(self.address, &printable(&failure.reason)),
             is_rejection: failure.is_rejection,
         };
-        let mut socket = self
+        let socket = self
             .credentials
             .secure(stream, self.address)
             .await
             .map_err(|problem| failed(problem.into()))?;
-        client_handshake(
-            &mut socket,
-            self.cluster,
-            self.destination,
-            self.credentials,
-        )
-        .await
-        .map_err(failed)?;
+        let mut socket = client_handshake(socket, self.cluster, self.destination, self.credentials)
+            .await
+            .map_err(failed)?;
         if let Some(binding) = self.binding {
             binding.check(&mut socket, self.address).await?;
         }

@@ -3,7 +3,8 @@
 use std::io;
 
 use futures::FutureExt;
-use quorate_net::{ByteStream, PROOF_BYTES, Side, Socket, printable};
+use quorate_net::noise::{Initiator, MESSAGE_BYTES};
+use quorate_net::{ByteStream, Key, Side, Socket, printable};
 use tokio::io::AsyncReadExt;
 
 use crate::client::credentials::ClientCredentials;
@@ -12,8 +13,9 @@ use crate::client::tls::refusal_in;
 use crate::protocol::no_group;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
-    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NO_PROOF, NONCE_BYTES, PROOF,
-    PROVING_MAGIC, REFUSED, REJECTED, WELCOME, nonce,
+    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NO_PROOF, NOISE_MARK,
+    NOISE_REQUEST, NOISE_RESPONSE, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, REJECTED, WELCOME,
+    nonce,
 };
 
 /// The error if the other side responds in another protocol.
@@ -46,13 +48,14 @@ impl From<&str> for HandshakeFailure {
     }
 }
 
-/// Runs the client side of the handshake.
+/// Runs the client side of the handshake. Returns the socket for all further frames.
 pub(crate) async fn client_handshake(
-    stream: &mut Socket<ByteStream>,
+    mut socket: Socket<ByteStream>,
     cluster: &str,
     destination: &Destination,
     credentials: &ClientCredentials,
-) -> Result<(), HandshakeFailure> {
+) -> Result<Socket<ByteStream>, HandshakeFailure> {
+    let stream = &mut socket;
     let secret = credentials.secret.as_ref();
     // The handshake without a challenge saves a round trip.
     let magic = match destination {
@@ -67,7 +70,7 @@ pub(crate) async fn client_handshake(
     let closed = |error| refusal_in(&error).unwrap_or_else(|| CLOSED.to_owned());
     if magic == MAGIC {
         send(stream, &hello).await;
-        return read_admission(stream, closed).await;
+        return read_admission(stream, closed).await.map(|()| socket);
     }
     match destination {
         Destination::Group(group) if magic == GROUP_MAGIC => {
@@ -93,21 +96,51 @@ pub(crate) async fn client_handshake(
         .read_exact(&mut challenge[1..])
         .await
         .map_err(describe)?;
-    let key = secret.map(quorate_net::Secret::proving_key);
-    let mut response = Vec::new();
-    if let Some(key) = &key {
-        response.push(PROOF);
-        response.extend(key.proof(Side::Caller, &hello, &challenge));
-    } else {
-        response.push(NO_PROOF);
+    match secret.map(quorate_net::Secret::proving_key) {
+        None => {
+            send(stream, &[NO_PROOF]).await;
+            read_admission(stream, describe).await?;
+        }
+        Some(key) if challenge.ends_with(NOISE_MARK) => {
+            socket = encrypt(socket, &key, &[&hello, &challenge]).await?;
+            read_admission(&mut socket, describe).await?;
+        }
+        Some(key) => exchange_macs(stream, &key, &hello, &challenge).await?,
     }
-    send(stream, &response).await;
+    Ok(socket)
+}
+
+/// Runs the Noise handshake, and returns the encrypted socket.
+async fn encrypt(
+    mut socket: Socket<ByteStream>,
+    key: &Key,
+    prologue: &[&[u8]],
+) -> Result<Socket<ByteStream>, HandshakeFailure> {
+    let (initiator, request) = Initiator::start(key, prologue).map_err(describe)?;
+    send(&mut socket, &[&[NOISE_REQUEST], &request[..]].concat()).await;
+    match socket.read_u8().await.map_err(describe)? {
+        NOISE_RESPONSE => {}
+        REFUSED => return Err(refusal(&mut socket).await.map_err(describe)?),
+        _ => return Err(UNPROVEN.into()),
+    }
+    let mut response = [0; MESSAGE_BYTES];
+    socket.read_exact(&mut response).await.map_err(describe)?;
+    let session = initiator.finish(&response).ok_or(UNPROVEN)?;
+    Ok(socket.encrypted(session))
+}
+
+/// Completes the handshake with a member of release 0.1.3, which encrypts nothing.
+async fn exchange_macs(
+    stream: &mut Socket<ByteStream>,
+    key: &Key,
+    hello: &[u8],
+    challenge: &[u8],
+) -> Result<(), HandshakeFailure> {
+    let mut proof = key.proof(Side::Caller, hello, challenge);
+    send(stream, &[&[PROOF], &proof[..]].concat()).await;
     read_admission(stream, describe).await?;
-    let Some(key) = key else { return Ok(()) };
-    // The member proves that it knows the secret too.
-    let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(describe)?;
-    if key.is_proof(&proof, Side::Called, &hello, &challenge) {
+    if key.is_proof(&proof, Side::Called, hello, challenge) {
         Ok(())
     } else {
         Err(UNPROVEN.into())

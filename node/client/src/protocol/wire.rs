@@ -6,9 +6,14 @@
 //!
 //! or, with or without a secret, and optionally with an empty cluster name:
 //! client  8 bytes "qrclnt02"; u8 length and name of the cluster; 16 random bytes
-//! member  u8 2, 16 random bytes;  or a refusal
-//! client  u8 0: it has no secret;  or u8 1, HMAC-SHA256 with its secret over both messages
-//! member  u8 0: welcome, and if the client has proven a secret, the member's own HMAC;  or a refusal
+//! member  u8 2, 12 random bytes, "nois";  or a refusal
+//! client  u8 0: it has no secret;  or u8 2, a Noise message with both messages as the prologue
+//! member  after a valid Noise message: u8 3, a Noise message; all further bytes are encrypted
+//! member  u8 0: welcome;  or a refusal
+//!
+//! A member of release 0.1.3 sends 16 random bytes, and a client of that release ignores "nois":
+//! client  u8 1, HMAC-SHA256 with its secret over both messages
+//! member  u8 0: welcome, and its own HMAC;  or a refusal
 //!
 //! or, for a group other than 0, the same connection after this first message:
 //! client  8 bytes "qrclnt03"; u8 length and name of the cluster; u32 group; 16 random bytes
@@ -81,8 +86,15 @@ pub(crate) const REJECTED: u8 = 1;
 pub(crate) const CHALLENGE: u8 = 2;
 /// Tag of the challenge response of a client without a secret.
 pub(crate) const NO_PROOF: u8 = 0;
-/// Tag of a challenge response that contains a proof.
+/// Tag of a challenge response that contains a MAC, as in release 0.1.3.
 pub(crate) const PROOF: u8 = 1;
+/// Tag of a challenge response that begins the Noise handshake.
+pub(crate) const NOISE_REQUEST: u8 = 2;
+/// Tag of the member's message that completes the Noise handshake.
+pub(crate) const NOISE_RESPONSE: u8 = 3;
+/// The end of the nonce of a member that supports Noise. A MAC covers the nonce, so nobody can
+/// remove the mark on the way.
+pub(crate) const NOISE_MARK: &[u8; 4] = b"nois";
 pub(crate) const NONCE_BYTES: usize = 16;
 /// Size of a frame header: length and checksum.
 pub(crate) const HEADER_BYTES: usize = 8;

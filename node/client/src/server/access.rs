@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_consensus_api::health::Findings;
+use quorate_net::noise::{self, Accepted};
 use quorate_net::{ByteStream, Key, RefusalLog, Secret, Socket};
 
 use crate::protocol::permission::Permission;
@@ -33,14 +34,13 @@ use crate::server::tls::ListenerTls;
 /// # Ok(()) }
 /// ```
 ///
-/// Secrets are never sent. A secret does not protect against an attacker who can modify
-/// connections: nothing after the handshake is authenticated, and nothing is encrypted. Where that
-/// matters, use TLS (feature `tls`).
+/// A secret is never sent. It authenticates both sides, and encrypts the connection.
 #[derive(Clone, Debug)]
 pub struct ClientAccess {
     secrets: Vec<(Permission, Secret)>,
     /// Permission of clients without credentials, if set explicitly.
     anonymous: Option<Permission>,
+    pub(crate) refuses_old_clients: bool,
     #[cfg(feature = "tls")]
     tls: Option<ListenerTls>,
     /// The description of the credential for each permission, for error messages.
@@ -55,6 +55,7 @@ impl Default for ClientAccess {
         Self {
             secrets: Vec::new(),
             anonymous: None,
+            refuses_old_clients: false,
             #[cfg(feature = "tls")]
             tls: None,
             credential_names: BTreeMap::new(),
@@ -94,6 +95,15 @@ impl ClientAccess {
             tls: Some(tls),
             ..self
         }
+    }
+
+    /// Refuses the secrets of clients of release 0.1.3, which encrypt nothing. A new cluster always
+    /// refuses them. A cluster that began on an earlier release accepts them by default, and then
+    /// reports the problem `old_client`.
+    #[must_use]
+    pub const fn refuse_old_clients(mut self, refuses: bool) -> Self {
+        self.refuses_old_clients = refuses;
+        self
     }
 
     /// Tells a client that lacks `permission` which credential it needs. `name` is a noun phrase,
@@ -212,6 +222,24 @@ impl ClientAccess {
         }
         let _ = socket;
         Ok(self.anonymous_permission())
+    }
+
+    /// Responds to a client's Noise message. Also returns the highest permission of the matching
+    /// secrets.
+    pub(crate) fn respond(
+        &self,
+        prologue: &[&[u8]],
+        request: &[u8],
+    ) -> io::Result<Option<(Permission, Accepted)>> {
+        let mut highest = None;
+        for (permission, secret) in &self.secrets {
+            if highest.as_ref().is_none_or(|(found, _)| found < permission)
+                && let Some(accepted) = noise::respond(secret, prologue, request)?
+            {
+                highest = Some((*permission, accepted));
+            }
+        }
+        Ok(highest)
     }
 
     /// Verifies a client's proof. Returns the highest permission of the matching secrets, and the

@@ -1,12 +1,13 @@
 //! The server side of the handshake. [`wire`](crate::protocol::wire) specifies the bytes.
 //!
-//! With a secret, each side proves knowledge of the secret by a MAC over both sides' first
-//! messages, which each hold a fresh nonce.
+//! With a secret, the Noise handshake follows both sides' first messages, which each hold a fresh
+//! nonce.
 
 use std::io;
 
 use bytes::Buf;
 use quorate_consensus_api::GroupId;
+use quorate_net::noise::{Accepted, MESSAGE_BYTES};
 use quorate_net::{ByteStream, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
@@ -15,8 +16,8 @@ use crate::protocol::no_group;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
-    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC,
-    REFUSED, REJECTED, WELCOME, nonce,
+    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NOISE_MARK, NOISE_REQUEST,
+    NOISE_RESPONSE, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED, REJECTED, WELCOME, nonce,
 };
 use crate::server::access::ClientAccess;
 
@@ -26,12 +27,13 @@ pub(crate) const FULL: &str =
 /// The refusal of a client without a credential, over plain TCP. "It" is the member.
 const ASKS_FOR_SECRET: &str = "it asks for a secret, and the client has none";
 /// The refusal of a client without a credential, over TLS. "It" is the member.
-#[cfg(feature = "tls")]
 const ASKS_FOR_PROOF: &str =
     "it asks for a secret or a certificate; give the client a credential that it accepts";
 /// The refusal of a proof that matches no secret. The member also logs it.
 const WRONG_SECRET: &str =
     "this member does not accept the client's secret; give both the same secret";
+/// The refusal of a client with the handshake of release 0.1.3. The member also logs it.
+const OLD_HANDSHAKE: &str = "the client runs quorate 0.1.3, whose secret encrypts nothing, and this member refuses that; upgrade the client";
 /// Logged for a client that begins a TLS handshake. "It" is the client.
 const UNEXPECTED_TLS: &str =
     "it uses TLS, and this port has no certificate; use TLS on both sides or on neither";
@@ -46,17 +48,30 @@ const OTHER_PROTOCOL: &str =
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Runs the server side of the handshake for a member of `cluster`. Returns the client's permission
-/// and connection permit, or `None` if the client was refused.
+/// A client that the handshake has admitted.
+#[derive(Debug)]
+pub(crate) struct Admitted<P> {
+    /// The socket for all further frames.
+    pub(crate) socket: Socket<ByteStream>,
+    pub(crate) permission: Permission,
+    pub(crate) permit: P,
+    /// Whether the client has proven its secret as release 0.1.3 does.
+    pub(crate) is_old: bool,
+}
+
+/// Runs the server side of the handshake for a member of `cluster`. Returns `None` if the client
+/// was refused.
 ///
 /// `take_permit` receives the requested destination after authentication, and may refuse the client
 /// with a reason.
 pub(crate) async fn server_handshake<P>(
-    stream: &mut Socket<ByteStream>,
+    mut socket: Socket<ByteStream>,
     cluster: &str,
     access: &ClientAccess,
+    accepts_old_clients: bool,
     take_permit: impl FnOnce(Destination) -> Result<P, String>,
-) -> io::Result<Option<(Permission, P)>> {
+) -> io::Result<Option<Admitted<P>>> {
+    let stream = &mut socket;
     let from = stream.get_ref().remote_addr();
     let log = |cause, reason: &str| access.log_refusal(from, cause, reason);
     // The first message begins with a magic, which selects the kind of handshake, and the length of
@@ -97,26 +112,43 @@ pub(crate) async fn server_handshake<P>(
     } else {
         ChallengeResponse::NoSecret
     };
-    let (permission, proof) = match (response, without_secret) {
-        (ChallengeResponse::Proven { permission, proof }, Some(baseline)) => {
-            (permission.max(baseline), Some(proof))
+    let mut welcome = vec![WELCOME];
+    let is_old = matches!(response, ChallengeResponse::Mac { .. });
+    let proven = match response {
+        ChallengeResponse::Noise(
+            permission,
+            Accepted {
+                response, session, ..
+            },
+        ) => {
+            write_flushed(stream, &[&[NOISE_RESPONSE], &response[..]].concat()).await?;
+            socket = socket.encrypted(session);
+            Some(permission)
         }
-        (ChallengeResponse::Proven { permission, proof }, None) => (permission, Some(proof)),
-        (ChallengeResponse::NoSecret, Some(permission)) => (permission, None),
-        // Checked before the cluster name, which must not be revealed to unauthenticated clients.
-        (ChallengeResponse::NoSecret, None) => {
-            log("anonymous", NO_CREDENTIAL);
-            let reason = match stream {
-                Socket::Plain(_) => ASKS_FOR_SECRET,
-                #[cfg(feature = "tls")]
-                Socket::Tls(_) => ASKS_FOR_PROOF,
-            };
-            return reject(stream, reason).await;
+        ChallengeResponse::Mac { permission, proof } if accepts_old_clients => {
+            welcome.extend_from_slice(&proof);
+            Some(permission)
         }
-        (ChallengeResponse::WrongSecret, _) => {
+        ChallengeResponse::Mac { .. } => {
+            log("release", OLD_HANDSHAKE);
+            return reject(stream, OLD_HANDSHAKE).await;
+        }
+        ChallengeResponse::NoSecret => None,
+        ChallengeResponse::WrongSecret => {
             log("secret", WRONG_SECRET);
             return reject(stream, WRONG_SECRET).await;
         }
+    };
+    let stream = &mut socket;
+    // Checked before the cluster name, which must not be revealed to unauthenticated clients.
+    let Some(permission) = proven.max(without_secret) else {
+        log("anonymous", NO_CREDENTIAL);
+        let reason = if stream.uses_tls() {
+            ASKS_FOR_PROOF
+        } else {
+            ASKS_FOR_SECRET
+        };
+        return reject(stream, reason).await;
     };
     // An admin client may omit the name.
     if requested != cluster.as_bytes() && !(expects_challenge && requested.is_empty()) {
@@ -133,17 +165,18 @@ pub(crate) async fn server_handshake<P>(
         Ok(permit) => permit,
         Err(reason) => return refuse(stream, &reason).await,
     };
-    let mut welcome = vec![WELCOME];
-    if let Some(proof) = proof {
-        welcome.extend_from_slice(&proof);
-    }
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
         // An administrator may download a backup to a slow disk, and stop reading meanwhile. The OS
         // must not treat that as a dead connection.
         disable_user_timeout(stream.get_ref());
     }
-    Ok(Some((permission, permit)))
+    Ok(Some(Admitted {
+        socket,
+        permission,
+        permit,
+        is_old,
+    }))
 }
 
 /// Appends the next `len` bytes of the client's first message to `hello`, and returns them.
@@ -187,8 +220,10 @@ enum ChallengeResponse {
     NoSecret,
     /// The client's proof matches no configured secret.
     WrongSecret,
-    /// The client knows a secret that grants `permission`.
-    Proven {
+    /// The client knows a secret that grants this permission.
+    Noise(Permission, Accepted),
+    /// A client of release 0.1.3 knows a secret that grants `permission`.
+    Mac {
         permission: Permission,
         /// The server's own proof of that secret.
         proof: [u8; PROOF_BYTES],
@@ -202,20 +237,28 @@ async fn challenge(
     access: &ClientAccess,
 ) -> io::Result<ChallengeResponse> {
     let mut challenge = vec![CHALLENGE];
-    challenge.extend_from_slice(&nonce()?);
+    challenge.extend_from_slice(&nonce()?[NOISE_MARK.len()..]);
+    challenge.extend_from_slice(NOISE_MARK);
     write_flushed(stream, &challenge).await?;
-    if stream.read_u8().await? != PROOF {
-        return Ok(ChallengeResponse::NoSecret);
-    }
-    let mut proof = [0; PROOF_BYTES];
-    stream.read_exact(&mut proof).await?;
-    let Some((permission, key)) = access.proven(&proof, hello, &challenge) else {
-        return Ok(ChallengeResponse::WrongSecret);
+    let response = match stream.read_u8().await? {
+        NOISE_REQUEST => {
+            let mut request = [0; MESSAGE_BYTES];
+            stream.read_exact(&mut request).await?;
+            let accepted = access.respond(&[hello, &challenge], &request)?;
+            accepted.map(|(permission, accepted)| ChallengeResponse::Noise(permission, accepted))
+        }
+        PROOF => {
+            let mut proof = [0; PROOF_BYTES];
+            stream.read_exact(&mut proof).await?;
+            let proven = access.proven(&proof, hello, &challenge);
+            proven.map(|(permission, key)| ChallengeResponse::Mac {
+                permission,
+                proof: key.proof(Side::Called, hello, &challenge),
+            })
+        }
+        _ => Some(ChallengeResponse::NoSecret),
     };
-    Ok(ChallengeResponse::Proven {
-        permission,
-        proof: key.proof(Side::Called, hello, &challenge),
-    })
+    Ok(response.unwrap_or(ChallengeResponse::WrongSecret))
 }
 
 /// Sends a refusal with `reason`.
@@ -271,16 +314,15 @@ mod tests {
         credentials: &ClientCredentials,
         cluster: &str,
     ) -> (Result<(), String>, Option<Permission>) {
-        let [mut client, mut member] = connected().await;
-        let client_side =
-            client_handshake(&mut client, cluster, &Destination::DEFAULT, credentials);
+        let [client, member] = connected().await;
+        let client_side = client_handshake(client, cluster, &Destination::DEFAULT, credentials);
         let (outcome, admitted) = join!(
             client_side,
-            server_handshake(&mut member, "orchard", access, |_| Ok(()))
+            server_handshake(member, "orchard", access, false, |_| Ok(()))
         );
         (
-            outcome.map_err(|failure| failure.reason),
-            admitted.unwrap().map(|(permission, ())| permission),
+            outcome.map(drop).map_err(|failure| failure.reason),
+            admitted.unwrap().map(|admitted| admitted.permission),
         )
     }
 
@@ -325,7 +367,7 @@ mod tests {
 
     #[tokio::test]
     async fn reflected_proof_is_rejected() {
-        let [mut client, mut member] = connected().await;
+        let [client, mut member] = connected().await;
         let impersonating = async {
             let mut hello = [0; 9 + 7 + NONCE_BYTES];
             member.read_exact(&mut hello).await.unwrap();
@@ -341,10 +383,61 @@ mod tests {
         };
         let credentials = ClientCredentials::from(secret(1));
         let (outcome, ()) = join!(
-            client_handshake(&mut client, "orchard", &Destination::DEFAULT, &credentials),
+            client_handshake(client, "orchard", &Destination::DEFAULT, &credentials),
             impersonating
         );
         assert_eq!(outcome.unwrap_err().reason, UNPROVEN);
+    }
+
+    /// Runs a handshake through a relay, which may remove the member's mark of Noise. Returns the
+    /// client's result, and all bytes that have passed the relay.
+    async fn relayed(removes_mark: bool) -> (Result<(), String>, Vec<u8>) {
+        let ([client, mut near], [mut far, member]) = (connected().await, connected().await);
+        let access = ClientAccess::default().secret(Permission::Write, secret(1));
+        let credentials = ClientCredentials::from(secret(1));
+        let relay = async move {
+            let mut hello = [0; 9 + 7 + NONCE_BYTES];
+            near.read_exact(&mut hello).await.unwrap();
+            far.write_all(&hello).await.unwrap();
+            let mut challenge = [0; 1 + NONCE_BYTES];
+            far.read_exact(&mut challenge).await.unwrap();
+            challenge[NONCE_BYTES] ^= u8::from(removes_mark);
+            near.write_all(&challenge).await.unwrap();
+            let mut proof = [0; 1 + MESSAGE_BYTES];
+            let len = near.read(&mut proof).await.unwrap();
+            far.write_all(&proof[..len]).await.unwrap();
+            let mut rest = Vec::new();
+            far.read_to_end(&mut rest).await.unwrap();
+            near.write_all(&rest).await.unwrap();
+            rest
+        };
+        let serve = async {
+            let admitted = server_handshake(member, "orchard", &access, true, |_| Ok(())).await;
+            if let Some(mut admitted) = admitted.unwrap() {
+                write_flushed(&mut admitted.socket, b"a balance")
+                    .await
+                    .unwrap();
+            }
+        };
+        let connect = async {
+            let socket = client_handshake(client, "orchard", &Destination::DEFAULT, &credentials);
+            let mut socket = socket.await.map_err(|failure| failure.reason)?;
+            let mut received = Vec::new();
+            socket.read_to_end(&mut received).await.unwrap();
+            assert_eq!(received, b"a balance");
+            Ok(())
+        };
+        let (outcome, passed, ()) = join!(connect, relay, serve);
+        (outcome, passed)
+    }
+
+    #[tokio::test]
+    async fn relay_can_neither_read_nor_turn_off_encryption() {
+        for (removes_mark, expected) in [(false, Ok(())), (true, Err(WRONG_SECRET.to_owned()))] {
+            let (outcome, passed) = relayed(removes_mark).await;
+            assert_eq!(outcome, expected);
+            assert!(!String::from_utf8_lossy(&passed).contains("balance"));
+        }
     }
 
     /// Returns a client's first message, and the client's error when the member closes the
@@ -353,13 +446,12 @@ mod tests {
         destination: Destination,
         credentials: ClientCredentials,
     ) -> (Vec<u8>, String) {
-        let [mut client, mut member] = connected().await;
+        let [client, mut member] = connected().await;
         member.shutdown().await.unwrap();
-        let outcome = client_handshake(&mut client, "orchard", &destination, &credentials)
+        let outcome = client_handshake(client, "orchard", &destination, &credentials)
             .await
             .unwrap_err()
             .reason;
-        drop(client);
         let mut hello = Vec::new();
         member.read_to_end(&mut hello).await.unwrap();
         (hello, outcome)
@@ -415,13 +507,13 @@ mod tests {
             (proving(2), WRONG_SECRET),
             (ClientCredentials::default(), ASKS_FOR_SECRET),
         ] {
-            let [mut client, mut member] = connected().await;
-            let admitting = server_handshake(&mut member, "orchard", &access, |destination| {
+            let [client, member] = connected().await;
+            let admitting = server_handshake(member, "orchard", &access, true, |destination| {
                 assert_eq!(destination, group);
                 Err::<(), _>("no group 7".to_owned())
             });
             let (outcome, _) = join!(
-                client_handshake(&mut client, "orchard", &group, &credentials),
+                client_handshake(client, "orchard", &group, &credentials),
                 admitting
             );
             assert_eq!(outcome.unwrap_err().reason, reason);
@@ -436,21 +528,16 @@ mod tests {
             .build()
             .unwrap();
         runtime.block_on(async {
-            let [mut unknown_peer, mut member] = connected().await;
+            let [mut unknown_peer, member] = connected().await;
             unknown_peer.write_all(to_member).await.unwrap();
             unknown_peer.shutdown().await.unwrap();
             let access = ClientAccess::default().secret(Permission::Read, secret(1));
-            let admitted = server_handshake(&mut member, "orchard", &access, |_| Ok(())).await;
-            let [mut client, mut unknown_peer] = connected().await;
+            let admitted = server_handshake(member, "orchard", &access, true, |_| Ok(())).await;
+            let [client, mut unknown_peer] = connected().await;
             unknown_peer.write_all(to_client).await.unwrap();
             unknown_peer.shutdown().await.unwrap();
-            let outcome = client_handshake(
-                &mut client,
-                "orchard",
-                &Destination::DEFAULT,
-                &secret(1).into(),
-            )
-            .await;
+            let outcome =
+                client_handshake(client, "orchard", &Destination::DEFAULT, &secret(1).into()).await;
             [matches!(admitted, Ok(Some(_))), outcome.is_ok()]
         })
     }

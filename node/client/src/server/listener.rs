@@ -12,7 +12,7 @@ use quorate_consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, Stat
 use quorate_lock::lock;
 use quorate_net::internal::{Admission, PortTask};
 use quorate_net::{ByteStream, Incoming, Socket};
-use quorate_node::internal::{AnyNode, NodeInternals};
+use quorate_node::internal::{AnyNode, NodeInternals, UpgradeInternals};
 use quorate_node::{Host, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::time::timeout;
@@ -31,8 +31,9 @@ use crate::server::admin::AnyHost;
 use crate::server::config::ClientListenerConfig;
 use crate::server::connection::{Limits, Service, outgoing};
 use crate::server::extension::{Extension, ExtensionService};
-use crate::server::handshake::{FULL, server_handshake};
+use crate::server::handshake::{Admitted, FULL, server_handshake};
 use crate::server::managed_groups::ManagedGroups;
+use crate::server::old_clients::OldClients;
 use crate::server::service::{GroupService, TypedCalls};
 
 /// The server for the clients of a node, or of all groups of a host. Serves requests until it is
@@ -61,6 +62,7 @@ struct Shared {
     /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
     limits: Arc<Limits>,
+    old_clients: Arc<OldClients>,
     /// The groups whose commands and queries the listener serves.
     served: Mutex<BTreeMap<GroupId, Arc<GroupService>>>,
     /// The groups that extensions manage, which operators can only inspect.
@@ -291,6 +293,7 @@ impl Shared {
             access,
             clients,
             limits,
+            old_clients: Arc::default(),
             served: Mutex::default(),
             managed: Mutex::default(),
             extensions: Mutex::default(),
@@ -318,7 +321,9 @@ impl Shared {
         let bound = (self.address.port() != 0).then(|| self.address.to_string());
         let address = self.limits.config.advertised_address.clone().or(bound);
         let access = self.access.clone();
+        let old_clients = self.old_clients.clone();
         move |findings| {
+            findings.conditions.extend(old_clients.condition());
             access.check_health(findings);
             if address.is_some() {
                 findings.client_address.clone_from(&address);
@@ -373,6 +378,17 @@ impl Shared {
         lock(&self.managed).clone()
     }
 
+    /// Returns whether clients of release 0.1.3 may use their secrets. The lowest group stands for
+    /// the cluster, because later groups of an upgraded cluster are new.
+    fn accepts_old_clients(&self) -> bool {
+        let mut managed = self.managed().into_iter();
+        let upgrade = match managed.find_map(|groups| (groups.find)(GroupId::ZERO)) {
+            Some(node) => Some(node.upgrade()),
+            None => lock(&self.served).values().next().map(|it| it.upgrade()),
+        };
+        !self.access.refuses_old_clients && !upgrade.is_some_and(|it| it.is_cluster_new())
+    }
+
     /// Runs the handshake, and then serves the connection until it ends.
     async fn serve(self: Arc<Self>, stream: ByteStream, admission: Admission) {
         let config = &self.limits.config;
@@ -382,20 +398,33 @@ impl Shared {
             admission.admit();
             Ok((service, permit))
         };
+        let from = stream.remote_addr();
         let handshake = async {
-            let mut socket = self.access.secure(stream).await.ok()?;
-            let admitted = server_handshake(&mut socket, self.cluster.as_str(), &self.access, take)
+            let socket = self.access.secure(stream).await.ok()?;
+            let (cluster, accepts_old) = (self.cluster.as_str(), self.accepts_old_clients());
+            server_handshake(socket, cluster, &self.access, accepts_old, take)
                 .await
-                .ok()??;
-            Some((admitted, socket))
+                .ok()?
         };
-        let Ok(Some((admitted, socket))) = timeout(config.io_timeout, handshake).await else {
+        let Ok(Some(admitted)) = timeout(config.io_timeout, handshake).await else {
             return;
         };
-        let (permission, (service, _permit)) = admitted;
-        match service {
-            Some(service) => service.serve(socket, permission, self.limits.clone()).await,
-            None => drop(self.serve_lists(socket).await),
+        let Admitted {
+            socket,
+            permission,
+            permit: (service, _permit),
+            is_old,
+        } = admitted;
+        let serve = async {
+            match service {
+                Some(service) => service.serve(socket, permission, self.limits.clone()).await,
+                None => drop(self.serve_lists(socket).await),
+            }
+        };
+        tokio::select! {
+            biased;
+            () = self.old_clients.track(from, || self.accepts_old_clients()), if is_old => {}
+            () = serve => {}
         }
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod extension;
 pub(crate) mod handshake;
 pub(crate) mod listener;
 mod managed_groups;
+mod old_clients;
 mod recent_health;
 pub(crate) mod restore_listener;
 mod running;

@@ -290,7 +290,7 @@ async fn run_handshake(
     admission: &Admission,
 ) -> Option<Upload> {
     let handshake = async {
-        let mut socket = access.secure(stream).await.ok()?;
+        let socket = access.secure(stream).await.ok()?;
         let only_group_zero = |destination| {
             if destination == Destination::DEFAULT {
                 Ok(())
@@ -298,11 +298,11 @@ async fn run_handshake(
                 Err(AWAITING_BACKUP.to_owned())
             }
         };
-        let (permission, ()) =
-            server_handshake(&mut socket, cluster.as_str(), access, only_group_zero)
-                .await
-                .ok()??;
-        Some((permission, socket))
+        // The backup begins a new cluster, so a client of release 0.1.3 is refused.
+        let admitted = server_handshake(socket, cluster.as_str(), access, false, only_group_zero)
+            .await
+            .ok()??;
+        Some((admitted.permission, admitted.socket))
     };
     let (permission, socket) = timeout(IO_TIMEOUT, handshake).await.ok()??;
     let (mut reader, writer) = socket.into_split();

@@ -9,7 +9,7 @@ use quorate_consensus_api::health::Findings;
 use quorate_consensus_api::{Error, Membership, Queryable, SessionOp};
 use quorate_net::internal::{LoadShedder, ResponseBudget, ResponsePermit};
 use quorate_node::internal::{AnyNode, NodeInternals};
-use quorate_node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
+use quorate_node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status, Upgrade};
 use tokio::sync::watch;
 
 use crate::protocol::admin_call::AdminCall;
@@ -112,6 +112,10 @@ impl GroupService {
 
     pub(crate) fn status(&self) -> Status {
         self.node.status()
+    }
+
+    pub(crate) fn upgrade(&self) -> Upgrade {
+        self.node.upgrade()
     }
 }
 

@@ -49,10 +49,16 @@ impl WaitingListener {
                 let refusal =
                     |_| Err::<(), String>(reason().chars().take(REASON_CHARS_MAX).collect());
                 let handshake = async {
-                    let mut socket = access.secure(stream).await.ok()?;
-                    server_handshake(&mut socket, cluster, access, refusal)
-                        .await
-                        .ok()
+                    let socket = access.secure(stream).await.ok()?;
+                    server_handshake(
+                        socket,
+                        cluster,
+                        access,
+                        !access.refuses_old_clients,
+                        refusal,
+                    )
+                    .await
+                    .ok()
                 };
                 let _ = timeout(HANDSHAKE_TIMEOUT, handshake).await;
             }

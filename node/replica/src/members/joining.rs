@@ -97,7 +97,7 @@ impl<O: Clone> WatchedMembers<O> {
             .get()
             .map(|origin| tracing::field::display(origin.id));
         if members.voters().is_empty() {
-            self.versions.is_cluster_new = false;
+            self.versions.cluster_found();
             tracing::info!(
                 node,
                 cluster_id,

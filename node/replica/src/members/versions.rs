@@ -38,6 +38,10 @@ pub(crate) struct Versions {
     /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
     /// that offers an earlier version. Such a cluster has no version to roll back to.
     pub(crate) is_cluster_new: bool,
+    /// Whether the replicated state says that the cluster began after release 0.1.3.
+    is_recorded_as_new: bool,
+    /// Whether any member has reported release 0.1.3 to this process.
+    has_met_last_release: bool,
     /// The time at which a queued finalization is withdrawn, or [`Time::MAX`].
     withdraw_at: Time,
     reports: BTreeMap<NodeId, VersionReport>,
@@ -90,6 +94,8 @@ impl Versions {
             agreed: ClusterVersion::default(),
             is_manual,
             is_cluster_new: false,
+            is_recorded_as_new: false,
+            has_met_last_release: false,
             withdraw_at: Time::MAX,
             reports: BTreeMap::default(),
             query_at: Time::ZERO,
@@ -315,6 +321,18 @@ impl Versions {
         }
     }
 
+    /// Records whether the replicated state says that the cluster began after release 0.1.3.
+    pub(crate) fn record_as_new(&mut self, is_new: bool) {
+        self.changes += u64::from(is_new != self.is_recorded_as_new);
+        self.is_recorded_as_new = is_new;
+    }
+
+    /// Records that this process has found an existing cluster, instead of bootstrapping one.
+    pub(crate) const fn cluster_found(&mut self) {
+        self.is_cluster_new = false;
+        self.changes += 1;
+    }
+
     /// Stops comparing programs with the members below the agreed version. They may have reported
     /// before this node knew of the agreement.
     fn forget_outdated_programs(&mut self) {
@@ -345,6 +363,8 @@ impl Versions {
             own: *own,
             waited: *waited,
             has_agreed_schema: self.schemas.has_agreement,
+            is_cluster_new: self.is_recorded_as_new
+                || self.is_cluster_new && !self.has_met_last_release,
             behind: Vec::new(),
             awaits_finalize: self.holds_back(),
         };
@@ -386,6 +406,7 @@ impl Versions {
             ..running.version
         };
         let program = running.program;
+        self.has_met_last_release |= program.is_none();
         let version = MemberVersion {
             runs,
             offers,

@@ -41,12 +41,12 @@ fn reply_frame(outcome: Result<(), Error>) -> Bytes {
 async fn accept_admin(member: &TcpListener) -> Socket<ByteStream> {
     let (stream, _) = member.accept().await.unwrap();
     enable_keepalive(&stream);
-    let mut socket = Socket::Plain(ByteStream::new(stream));
-    server_handshake(&mut socket, "trees", &operators(), |_| Ok(()))
+    let socket = Socket::Plain(ByteStream::new(stream));
+    server_handshake(socket, "trees", &operators(), false, |_| Ok(()))
         .await
         .unwrap()
-        .unwrap();
-    socket
+        .unwrap()
+        .socket
 }
 
 /// Accepts an admin client, completes the handshake, and reads its first call.

@@ -35,27 +35,28 @@ async fn handshake_at(
     let address = listener.local_addr().unwrap();
     let dialling = async {
         let stream = TcpStream::connect(address).await.unwrap();
-        let mut socket = credentials
+        let socket = credentials
             .secure(ByteStream::new(stream), &format!("{host}:6400"))
             .await?;
         client_handshake(
-            &mut socket,
+            socket,
             "orchard",
             &crate::protocol::wire::Destination::DEFAULT,
             credentials,
         )
         .await
+        .map(drop)
         .map_err(|failure| failure.reason)
     };
     let serving = async {
-        let mut socket = access
+        let socket = access
             .secure(ByteStream::new(listener.accept().await.unwrap().0))
             .await
             .ok()?;
-        let admitted = server_handshake(&mut socket, "orchard", access, |_| Ok(()))
+        let admitted = server_handshake(socket, "orchard", access, false, |_| Ok(()))
             .await
             .ok()??;
-        Some(admitted.0)
+        Some(admitted.permission)
     };
     join!(dialling, serving)
 }
