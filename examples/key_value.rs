@@ -20,8 +20,8 @@
 //! ```
 //!
 //! On several machines, pass the same `--peers` to every node, and the same `--endpoints` to
-//! every node and client. This example authenticates nobody. `docs/security.md` shows how to
-//! secure both ports.
+//! every node and client. All of them then also need the same `--secret-file`, which
+//! `quorate credentials` creates. A real service gives its clients another secret than its nodes.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -29,7 +29,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use quorate::client::Remote;
+use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::{
     ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde,
@@ -37,6 +37,7 @@ use quorate::{
 use quorate_program::signals::Termination;
 use quorate_program::{LogOptions, address, command_line, print_error};
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
 
 /// Raft, unless this crate has the feature `multi-paxos` or `paxos` enabled.
 type Engine = quorate::engine_by_feature!();
@@ -133,6 +134,9 @@ struct Arguments {
         default_value = "127.0.0.1:7201,127.0.0.1:7202,127.0.0.1:7203"
     )]
     endpoints: Vec<String>,
+    /// A file with the secret of nodes and clients. Without it, only loopback addresses work
+    #[arg(long = "secret-file", global = true, value_name = "FILE", value_parser = |path: &str| Secret::from_file(path))]
+    secret: Option<Secret>,
     #[command(subcommand)]
     action: Action,
 }
@@ -174,6 +178,7 @@ async fn run_node(
     data: PathBuf,
     peers: Vec<String>,
     endpoints: Vec<String>,
+    secret: Option<Secret>,
 ) -> Result<(), Box<dyn Error>> {
     let count = peers.len();
     if endpoints.len() != count {
@@ -188,6 +193,12 @@ async fn run_node(
     };
     let peers: Vec<(u64, String)> = (1..).zip(peers).collect();
     let mut termination = Termination::new()?;
+    let mut transport = Tcp::bind(id, &peers).await?;
+    let mut access = ClientAccess::default().secret_option("--secret-file");
+    if let Some(secret) = secret {
+        transport = transport.with_secret(secret.clone());
+        access = access.secret(Permission::Write, secret);
+    }
 
     // The first start bootstraps the cluster with these members. A later start recovers the store
     // from the data directory.
@@ -198,18 +209,16 @@ async fn run_node(
         Store::default(),
     )
     .storage(FileLog::open(data)?)
-    .transport(Tcp::bind(id, &peers).await?);
+    .transport(transport);
     let node = match builder.engine_of_log()? {
         Some(_) => builder.start()?, // an existing log keeps its engine
         None => builder.engine::<Engine>().start()?,
     };
     // The `ClientListener` accepts clients until it is dropped.
-    let _listener = ClientListenerConfig::default()
-        .open(&endpoint, node.clone())
-        .await
-        .map_err(|error| {
-            format!("cannot accept clients on {endpoint}: {error}; correct --endpoints")
-        })?;
+    let socket = TcpListener::bind(&endpoint).await.map_err(|error| {
+        format!("cannot accept clients on {endpoint}: {error}; correct --endpoints")
+    })?;
+    let _listener = ClientListenerConfig::default().serve(socket, node.clone(), access)?;
     println!("node {id} accepts clients on {endpoint}");
 
     // After the signal, the node transfers leadership, finishes the requests in flight and closes
@@ -219,9 +228,11 @@ async fn run_node(
 
 /// Returns a client that tries the other nodes when a node does not respond. A service creates
 /// its client once and keeps it.
-fn connect(endpoints: Vec<String>) -> Client<Store> {
+fn connect(endpoints: Vec<String>, secret: Option<Secret>) -> Client<Store> {
     let members = (1_u64..).zip(endpoints);
-    Client::with_config(Remote::members(CLUSTER, members), ClientConfig::default())
+    let credentials = secret.map_or_else(ClientCredentials::default, ClientCredentials::from);
+    let members = Remote::members_with_credentials(CLUSTER, members, credentials);
+    Client::with_config(members, ClientConfig::default())
 }
 
 /// Prints the value of `key`. The read is linearizable: it sees every write that was acknowledged
@@ -260,7 +271,11 @@ async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn 
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Arguments { endpoints, action } = command_line::parse();
+    let Arguments {
+        endpoints,
+        secret,
+        action,
+    } = command_line::parse();
     let result = match action {
         Action::Node {
             id,
@@ -270,20 +285,22 @@ async fn main() -> ExitCode {
         } => {
             // The node logs elections, lost connections and warnings through `tracing`.
             log.init();
-            run_node(id, data, peers, endpoints).await
+            run_node(id, data, peers, endpoints, secret).await
         }
-        Action::Get { key } => get(connect(endpoints), key).await,
+        Action::Get { key } => get(connect(endpoints, secret), key).await,
         Action::Put { key, value } => {
-            execute(connect(endpoints), Command::Put { key, value }).await
+            execute(connect(endpoints, secret), Command::Put { key, value }).await
         }
-        Action::Delete { key } => execute(connect(endpoints), Command::Delete { key }).await,
+        Action::Delete { key } => {
+            execute(connect(endpoints, secret), Command::Delete { key }).await
+        }
         Action::CompareAndSet {
             key,
             value,
             expected,
         } => {
             execute(
-                connect(endpoints),
+                connect(endpoints, secret),
                 Command::CompareAndSet {
                     key,
                     expected,

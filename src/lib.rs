@@ -61,7 +61,7 @@
 //! # use std::error::Error;
 //! # use quorate::*;
 //! # #[cfg(feature = "client")]
-//! use quorate::{client::Remote, config::{ClientConfig, ClientListenerConfig}};
+//! use quorate::{client::{ClientAccess, Permission, Remote, Secret}, config::{ClientConfig, ClientListenerConfig}};
 //! # #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 //! # struct Counter(u64);
 //! # impl StateMachine for Counter {
@@ -88,16 +88,19 @@
 //!     let node = Node::builder("counter", me, [1, 2, 3], Counter::default())
 //!         .engine::<Raft>()
 //!         .storage(FileLog::open("/var/lib/counter")?)
-//!         .transport(Tcp::bind(me, &peers).await?)
+//!         .transport(Tcp::bind(me, &peers).await?.with_secret(Secret::from_file("member.secret")?))
 //!         .start()?;
-//!     let _listener = ClientListenerConfig::default().open("0.0.0.0:6400", node.clone()).await?;
+//!     let access = ClientAccess::default().secret(Permission::Write, Secret::from_file("client.secret")?);
+//!     let socket = tokio::net::TcpListener::bind("0.0.0.0:6400").await?;
+//!     let _listener = ClientListenerConfig::default().serve(socket, node.clone(), access)?;
 //!     Ok(node.run_until(tokio::signal::ctrl_c()).await?)
 //! }
 //!
 //! # #[cfg(all(feature = "__engine", feature = "client"))]
 //! async fn client() -> Result<(), Box<dyn Error>> {
 //!     let members = [(1_u64, "10.0.0.1:6400"), (2, "10.0.0.2:6400"), (3, "10.0.0.3:6400")];
-//!     let client = Client::<Counter>::with_config(Remote::members("counter", members), ClientConfig::default());
+//!     let members = Remote::members_with_credentials("counter", members, Secret::from_file("client.secret")?);
+//!     let client = Client::<Counter>::with_config(members, ClientConfig::default());
 //!     client.execute(&2).await?; // once, whichever node fails meanwhile
 //!     println!("the counter is {}", client.query(&()).await?);
 //!     Ok(())

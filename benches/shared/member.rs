@@ -120,7 +120,7 @@ pub async fn run<E: Engine>(arguments: &[String]) -> Result<(), Failure> {
     let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
     let node = Node::builder("bench", id, members, WriteSet::default())
         .storage(FileLog::open(directory)?)
-        .transport(Tcp::bind(id, peers).await?)
+        .transport(Tcp::bind(id, peers).await?.insecure(true))
         .engine::<E>()
         .start()?;
     let mut clients = Clients::new(node.clone());

@@ -116,6 +116,8 @@ problem_kinds! {
     TimerLoop = "timer_loop",
     /// A member has a certificate, but still accepts members without TLS.
     TlsOptional = "tls_optional",
+    /// The operator has let a port serve other machines without a credential.
+    Insecure = "insecure",
     /// An archive has missed entries, so some states within its retention cannot be restored.
     ArchiveGap = "archive_gap",
     /// The replicas have different states.
@@ -127,6 +129,12 @@ problem_kinds! {
 }
 
 impl ProblemKind {
+    /// Returns whether the operator has chosen this state. The status shows such a problem, but
+    /// nothing waits for its end.
+    pub const fn is_chosen(self) -> bool {
+        matches!(self, Self::Insecure)
+    }
+
     /// Returns whether a [`Condition`] of this kind describes the whole cluster, instead of the
     /// member that reports the condition.
     pub const fn is_cluster_wide(self) -> bool {

@@ -79,6 +79,7 @@ spec:
             - --client-admin-secret-file=/etc/kv/adminpass
             - --requirepass-file=/etc/kv/password
             - --adminpass-file=/etc/kv/adminpass
+            - --plaintext-passwords # the NetworkPolicy below confines them; for TLS, see --tls-listen and --https
             - --secret-file=/etc/kv/members
             - --peer=1=kv-1.kv:7000,2=kv-2.kv:7000,3=kv-3.kv:7000
           env:

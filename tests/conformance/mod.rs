@@ -119,7 +119,7 @@ async fn tcp_on_in_memory_streams() {
         peers.map(|(node, address)| {
             let (sender, incoming) = Incoming::channel();
             network.listen(address, move |stream| sender.send(stream));
-            Tcp::from_incoming(node, peers, incoming)
+            Tcp::from_incoming(node, peers, incoming.trusted())
                 .with_dialer(network.dialer())
                 .with_config(config.clone())
         })

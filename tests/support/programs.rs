@@ -18,6 +18,11 @@ pub fn operator_tool() -> PathBuf {
     prebuilt("quorate").unwrap_or_else(|| build(&["--package", "quorate-cli", "--bin", "quorate"]))
 }
 
+/// Returns the path of the program that has the same `name` as its package.
+pub fn program(name: &str) -> PathBuf {
+    prebuilt(name).unwrap_or_else(|| build(&["--package", name, "--bin", name]))
+}
+
 /// `cargo xtask` builds all programs before the tests, and names their directory in
 /// `QUORATE_PROGRAMS`.
 fn prebuilt(path: &str) -> Option<PathBuf> {

@@ -70,7 +70,7 @@ impl ThinNetwork {
             .listen(&node.to_string(), move |stream| accepted.send(stream));
         let peers: Vec<_> = self.links.keys().map(|id| (*id, id.to_string())).collect();
         let network = self.clone();
-        Tcp::from_incoming(node, &peers, incoming)
+        Tcp::from_incoming(node, &peers, incoming.trusted())
             .with_dialer(move |address: String| ready(network.connect(&address)))
     }
 

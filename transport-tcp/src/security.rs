@@ -31,6 +31,15 @@ pub(crate) struct Security {
     )
 )]
 impl Security {
+    /// Returns whether every caller must authenticate. An optional credential keeps nobody out.
+    pub(crate) fn is_required(&self) -> bool {
+        #[cfg(feature = "tls")]
+        if self.tls.as_ref().is_some_and(|tls| !tls.is_optional()) {
+            return true;
+        }
+        self.secret.is_some()
+    }
+
     /// Checks that the certificate, if any, matches the node's identity.
     pub(crate) fn attach(&self, identity: &Identity) -> Result<(), TransportError> {
         #[cfg(feature = "tls")]

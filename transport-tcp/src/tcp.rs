@@ -8,12 +8,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::health::{Condition, Findings};
 use quorate_consensus_api::{
     Address, ConnectionState, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId,
     Transport, TransportError, TransportEvent,
 };
 use quorate_lock::{ignore_poison, lock};
+use quorate_net::internal::{Exposure, Port, PortRule};
 use quorate_net::{Dialer, Incoming, Resolver, Secret, SharedDialer, TcpDialer};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::runtime::Handle;
@@ -35,6 +36,9 @@ use crate::tls::Tls;
 ///
 /// [`from_incoming`](Self::from_incoming) and [`with_dialer`](Self::with_dialer) replace TCP by any
 /// other byte stream.
+///
+/// A transport that other machines can reach needs a [secret](Self::with_secret) or TLS. Otherwise
+/// its node does not start, unless the transport is [`insecure`](Self::insecure).
 #[derive(Debug)]
 pub struct Tcp {
     me: NodeId,
@@ -43,6 +47,9 @@ pub struct Tcp {
     /// `None` once the transport is attached.
     source: Option<Source>,
     security: Security,
+    rule: PortRule,
+    /// The health problem of a port that [`insecure`](Self::insecure) has opened.
+    open_port: Option<Condition>,
     /// A custom dialer, whose addresses may have any syntax. `None` for TCP with the system
     /// resolver.
     dialer: Option<SharedDialer>,
@@ -141,6 +148,8 @@ impl Tcp {
             local_addr,
             source: Some(source),
             security: Security::default(),
+            rule: PortRule::default(),
+            open_port: None,
             dialer: None,
             stage: Mutex::new(Stage::Bound(peers)),
             inbox: Arc::default(),
@@ -171,6 +180,15 @@ impl Tcp {
         self
     }
 
+    /// Serves other machines although the transport has neither a secret nor required TLS. Anybody
+    /// who reaches the port can then act as a member. The node logs that, and reports the problem
+    /// `insecure`. Without effect once attached.
+    #[must_use]
+    pub const fn insecure(mut self, insecure: bool) -> Self {
+        self.rule.insecure = insecure;
+        self
+    }
+
     /// Resolves the addresses of peers with this resolver instead of the system's. Replaces a
     /// custom dialer. Without effect once attached.
     #[must_use]
@@ -192,6 +210,21 @@ impl Tcp {
     /// come from a TCP listener.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
+    }
+
+    /// Refuses a port that other machines could use without a credential.
+    fn admit_port(&mut self) -> Result<(), TransportError> {
+        const NAME: &str = "the member port";
+        const REMEDY: &str = "make member.secret the members' secret (`Tcp::with_secret`)";
+        let exposure = Exposure::open_if(!self.security.is_required());
+        let port = match &self.source {
+            Some(Source::Incoming(incoming)) => Port::of(NAME, incoming, exposure, REMEDY),
+            Some(Source::Unregistered(_)) => Port::at(NAME, self.local_addr, exposure, REMEDY),
+            None => return Ok(()),
+        };
+        let admitted = self.rule.admit(&port);
+        self.open_port = admitted.map_err(|refusal| TransportError(refusal.to_string()))?;
+        Ok(())
     }
 
     /// Validates and normalises the address of each peer.
@@ -244,6 +277,7 @@ impl Transport for Tcp {
         self.config.check()?;
         self.security.attach(identity)?;
         self.check_peers()?;
+        self.admit_port()?;
         let Ok(runtime) = Handle::try_current() else {
             return Err(TransportError(
                 "the TCP transport must be attached within a tokio runtime: start the node from an async function"
@@ -383,6 +417,7 @@ impl Transport for Tcp {
             Stage::Attached(links) => links.peers_without_tls(),
         };
         self.security.check_health(findings, &peers_without_tls);
+        findings.conditions.extend(self.open_port.clone());
     }
 
     fn peers(&self) -> Vec<PeerConnection> {

@@ -31,7 +31,7 @@ pub(crate) struct Options {
     #[arg(long)]
     data: PathBuf,
     /// The address for other hosts
-    #[arg(long, value_parser = address::listen)]
+    #[arg(long, value_parser = address::listen_or_port)]
     listen: String,
     /// An initial host, including this host; with --join, a host of the cluster. Repeat the option,
     /// or use commas
@@ -51,7 +51,7 @@ pub(crate) struct Options {
     #[arg(long)]
     zone: Option<String>,
     /// The address for clients and for the program quorate
-    #[arg(long, value_parser = address::listen)]
+    #[arg(long, value_parser = address::listen_or_port)]
     client_listen: String,
     /// The address at which clients reach --client-listen, if that differs
     #[arg(long, value_parser = address::advertised)]
@@ -59,6 +59,9 @@ pub(crate) struct Options {
     /// The address of the status page
     #[arg(long, value_parser = address::listen)]
     http: Option<String>,
+    /// Serve other machines also on ports that have no secret
+    #[arg(long)]
+    insecure: bool,
     #[command(flatten)]
     planner: Planner,
     #[command(flatten)]
@@ -128,7 +131,7 @@ impl Secrets {
             (Permission::Write, "--write-secret-file", &self.write),
             (Permission::Administer, "--admin-secret-file", &self.admin),
         ];
-        let mut access = ClientAccess::default();
+        let mut access = ClientAccess::default().secret_option("--write-secret-file");
         if files.iter().all(|(.., file)| file.is_none()) {
             return Ok(access.anonymous(Permission::Administer));
         }
@@ -162,10 +165,26 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     let mut termination = Termination::new()?;
     let reloader = Reloader::default();
     reloader.reload_on_sighup()?;
-    let access = options.secrets.client_access(&reloader)?;
-    let mut transport = Tcp::listen(options.listen)
+    let access = options
+        .secrets
+        .client_access(&reloader)?
+        .insecure(options.insecure);
+    // Without a secret, a port alone means loopback, unless that would cut off other machines.
+    let is_remote =
+        |address: &str| !address.starts_with("127.") && !address.starts_with("localhost:");
+    let serves_others = options.insecure || options.peers.iter().any(|(_, it)| is_remote(it));
+    let listen = address::complete(
+        &options.listen,
+        serves_others || options.secrets.peer.is_some(),
+    );
+    let client_listen = address::complete(
+        &options.client_listen,
+        serves_others || !access.is_open_to(Permission::Read),
+    );
+    let mut transport = Tcp::listen(listen)
         .await?
-        .with_peers(options.id, &options.peers);
+        .with_peers(options.id, &options.peers)
+        .insecure(options.insecure);
     if let Some(file) = &options.secrets.peer {
         transport = transport.with_secret(reloader.load_secret("--peer-secret-file", file)?);
     }
@@ -193,7 +212,7 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     };
     let table = Table::new(partitions.clone())?;
 
-    let socket = TcpListener::bind(options.client_listen).await?;
+    let socket = TcpListener::bind(client_listen).await?;
     let listener = ClientListenerConfig::default()
         .within_memory(memory_limit_bytes())
         .advertised_address(options.advertise)
@@ -202,6 +221,7 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     let _page = match options.http {
         Some(address) => Some(
             StatusPageConfig::default()
+                .insecure(options.insecure)
                 .open_for_partitions(address, &partitions)
                 .await?,
         ),

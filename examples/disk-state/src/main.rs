@@ -11,6 +11,9 @@
 //! greeting           to read it, at any member
 //! ```
 //!
+//! Members on several machines need the same secret, in the file that the environment variable
+//! `MEMBER_SECRET_FILE` names. `quorate credentials` creates it.
+//!
 //! With an address in the environment variable `ADMIN`, a member also serves the program `quorate`
 //! there, for example `quorate compare`. Both read their secret from the file that the variable
 //! `QUORATE_SECRET_FILE` names.
@@ -223,6 +226,10 @@ async fn run() -> Result<(), DiskError> {
     let peers: Vec<(u64, String)> = (1..)
         .zip(arguments.map(|text| address::connect_or_verbatim(&text)))
         .collect();
+    let mut transport = Tcp::bind(id, &peers).await?;
+    if let Some(path) = std::env::var_os("MEMBER_SECRET_FILE") {
+        transport = transport.with_secret(Secret::from_file(path)?);
+    }
     let log = FileLog::open(directory.join("log"))?;
     let texts = OnDisk::open(directory.join("state"), Texts::open)?;
     let cluster = std::env::var("CLUSTER")
@@ -241,7 +248,7 @@ async fn run() -> Result<(), DiskError> {
             .keep_bytes(LOG_BYTES),
     )
     .storage(log)
-    .transport(Tcp::bind(id, &peers).await?)
+    .transport(transport)
     .start_async()
     .await?;
     let _listener = listen_for_operators(&node).await?;

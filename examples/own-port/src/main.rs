@@ -15,10 +15,11 @@
 mod upgrade;
 
 use std::error::Error;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use axum::extract::State;
+use axum::extract::{ConnectInfo, State};
 use axum::http::{StatusCode, Uri};
 use axum::{Json, Router, routing::get};
 use clap::{Parser, Subcommand};
@@ -32,7 +33,7 @@ use quorate::{
 use quorate_program::memory_limit_bytes;
 use quorate_program::signals::Termination;
 use quorate_program::{LogOptions, address, command_line, print_error};
-use quorate_service::gateway::http_port;
+use quorate_service::gateway::http_port::{self, Audience};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::net::TcpListener;
@@ -65,7 +66,15 @@ impl Queryable for Counter {
     }
 }
 
-async fn count(State(node): State<Node<Counter>>) -> Result<Json<u64>, (StatusCode, String)> {
+async fn count(
+    State(node): State<Node<Counter>>,
+    ConnectInfo(caller): ConnectInfo<SocketAddr>,
+) -> Result<Json<u64>, (StatusCode, String)> {
+    // A real service checks the credentials of its users here.
+    if !caller.ip().to_canonical().is_loopback() {
+        let refusal = "this route has no authentication; request it at a loopback address";
+        return Err((StatusCode::FORBIDDEN, refusal.to_owned()));
+    }
     let count = node.read(|counter| counter.0).await;
     count
         .map(Json)
@@ -169,11 +178,12 @@ async fn serve(
     http_port::serve(
         listener,
         routes,
+        Audience::AuthenticatedByRoutes,
         hosts(&peers),
         http_port::connections_max(0),
         stop,
     )
-    .await;
+    .await?;
     let failed = node.status().stopped;
     node.shutdown().await;
     failed.map_or(Ok(()), |cause| Err(cause.into()))

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::future::pending;
+use std::io;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
@@ -14,7 +15,7 @@ use quorate::disk::{DiskError, OnDisk};
 use quorate::machine::LogTime;
 use quorate::outbox::Delivery;
 use quorate::{Node, ReadLevel};
-use quorate_service::gateway::http_port;
+use quorate_service::gateway::http_port::{self, Audience};
 use replicated_sqlite::{Command, Sqlite, Statement};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
@@ -73,18 +74,31 @@ pub(crate) async fn post(url: &Uri, delivery: Delivery<String>) -> Result<(), Di
     }
 }
 
-/// Serves the change feed. Never returns.
+/// Returns the route of the change feed.
+pub(crate) fn feed(node: Node<OnDisk<Sqlite>>) -> Router {
+    Router::new()
+        .route("/changes/{from}", get(page))
+        .with_state(node)
+}
+
+/// Serves the change feed on its own port. Returns only an error.
 pub(crate) async fn serve_feed(
     listener: TcpListener,
+    audience: Audience,
     hosts: Vec<String>,
     node: Node<OnDisk<Sqlite>>,
-) {
-    let routes = Router::new()
-        .route("/changes/{from}", get(page))
-        .with_state(node);
+) -> io::Result<()> {
     // A page is in memory as JSON values, which are larger than their text, and as text.
     let connections_max = http_port::connections_max(4 * PAGE_BYTES_MAX);
-    http_port::serve(listener, routes, hosts, connections_max, pending()).await;
+    http_port::serve(
+        listener,
+        feed(node),
+        audience,
+        hosts,
+        connections_max,
+        pending(),
+    )
+    .await
 }
 
 /// Responds with the committed transactions at `from` or later, and with the position and the

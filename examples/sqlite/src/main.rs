@@ -6,6 +6,7 @@ mod json;
 
 use std::io::{Write, stdout};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::Uri;
@@ -14,19 +15,25 @@ use quorate::Raft;
 use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
 use quorate_program::address;
+use quorate_service::gateway::http_port::Audience;
 use quorate_service::{ClientFlags, Context, MemberSetup, Service, ServiceError};
 use replicated_sqlite::{Command, Outcome, Sqlite, Statement, cluster_name};
 use tokio::net::TcpListener;
 
 type Database = OnDisk<Sqlite>;
 
+/// The address and the audience of `--feed`. The members of `dev` share this process and its flags,
+/// so only one of them has the port.
+static FEED: OnceLock<(String, Audience)> = OnceLock::new();
+
 #[derive(Args)]
 struct Flags {
     /// The URL that receives the rows of quorate_outbox; set it on all members
     #[arg(long, value_name = "URL", value_parser = http::parse_url)]
     webhook: Option<Uri>,
-    /// The address for the change feed, which has no authentication
-    #[arg(long, value_name = "ADDR", value_parser = address::listen)]
+    /// A loopback address for the change feed, without authentication. The gateway serves the same
+    /// feed with the credentials of clients
+    #[arg(long, value_name = "ADDR", value_parser = address::listen_or_port)]
     feed: Option<String>,
     /// The host names under which the feed may be requested, besides IP addresses and localhost
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "feed")]
@@ -42,7 +49,7 @@ struct Statements {
     cluster: ClientFlags,
 }
 
-fn prepare(_: Flags, setup: &mut MemberSetup) -> Result<(), ServiceError> {
+fn prepare(flags: Flags, setup: &mut MemberSetup) -> Result<(), ServiceError> {
     // Members with different versions of SQLite must refuse each other, so each name contains the
     // version.
     let suffix = cluster_name();
@@ -52,6 +59,15 @@ fn prepare(_: Flags, setup: &mut MemberSetup) -> Result<(), ServiceError> {
     let label = Sqlite::CLIENT_ADDRESS_LABEL.to_owned();
     let address = setup.options.client_listen.clone().unwrap_or_default();
     setup.configs.node.labels.insert(label, address);
+    if let Some(address) = flags.feed {
+        let audience = if setup.options.exposure.insecure {
+            Audience::Insecure
+        } else {
+            Audience::Loopback
+        };
+        let remedy = "request the feed from --gateway-listen instead";
+        FEED.get_or_init(|| (setup.add_open_port("--feed", &address, remedy), audience));
+    }
     Ok(())
 }
 
@@ -70,14 +86,13 @@ async fn call_webhook(
 async fn serve_feed(
     Context { node, flags, .. }: Context<Database, Flags>,
 ) -> Result<(), ServiceError> {
-    // The members of `dev` share this process and its flags, so only one of them can listen.
     static IS_SERVED: AtomicBool = AtomicBool::new(false);
-    if let Some(address) = flags.feed
+    if let Some((address, audience)) = FEED.get()
         && !IS_SERVED.swap(true, Ordering::Relaxed)
     {
-        let listener = TcpListener::bind(&address).await;
+        let listener = TcpListener::bind(address).await;
         let listener = listener.map_err(|error| format!("--feed {address}: {error}"))?;
-        http::serve_feed(listener, flags.feed_host, node).await;
+        http::serve_feed(listener, *audience, flags.feed_host, node).await?;
     }
     Ok(())
 }
@@ -122,6 +137,7 @@ fn main() -> ExitCode {
         .defaults(|configs| configs.node.keep_bytes = 256 << 20)
         .flags::<Flags>()
         .before_start(prepare)
+        .routes(|context| http::feed(context.node))
         .task("webhook", call_webhook)
         .task("feed", serve_feed)
         .subcommand(

@@ -64,7 +64,7 @@ pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, Ex
         Some(group) => format!("group {group} does not serve: {reason}"),
         None => format!("the cluster does not serve: {reason}"),
     })?;
-    Ok(problems.is_empty() && errors.is_empty())
+    Ok(problems.iter().all(|it| it.kind.is_chosen()) && errors.is_empty())
 }
 
 /// Returns the health of the cluster, if its state machine declares a version. The version of the

@@ -111,7 +111,10 @@ fn obstacle(cluster: &ClusterState, node: Option<NodeId>) -> Result<Option<Strin
         ));
     }
     Ok(match node {
-        None => (!health.problems.is_empty()).then(|| "the cluster has problems".to_owned()),
+        None => {
+            let has_faults = health.problems.iter().any(|it| !it.kind.is_chosen());
+            has_faults.then(|| "the cluster has problems".to_owned())
+        }
         Some(node) if health.member(node).is_none() => {
             return Err(Explanation::new(format!("node {node} is not a member"))
                 .with_remedy(format!("`{} members` lists the members", program_name())));

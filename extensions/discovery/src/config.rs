@@ -52,9 +52,12 @@ options! {
         /// the loss of acknowledged writes. If `false`, the cluster waits until an operator sets
         /// the address. Enable it only if no disk is ever copied. Use the same value on each machine.
         follow_moves: bool = [false] in [any],
-        /// The shared secret that encrypts the datagrams between machines. Without a secret, any
-        /// host that reaches the port can join the cluster and spread wrong addresses.
+        /// The shared secret that encrypts the datagrams between machines. Without a secret,
+        /// discovery starts only on a loopback address.
         secret: Option<Secret> = [None] in [any],
+        /// Whether discovery starts without a secret beyond loopback. Any host that reaches the port
+        /// can then join the cluster and receive all data. The node reports the problem `insecure`.
+        insecure: bool = [false] in [any],
         /// The `host:port` at which other machines reach this machine, if it differs from the
         /// listen address.
         #[doc(alias = "advertise")]

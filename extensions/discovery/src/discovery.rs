@@ -1,5 +1,6 @@
 //! [`Discovery`]: the public API.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -8,6 +9,7 @@ use quorate_consensus_api::health::Condition;
 use quorate_consensus_api::{Address, Error, NodeId, StateMachine};
 use quorate_lock::lock;
 use quorate_mutation::mutated;
+use quorate_net::internal::{Exposure, Port, PortRule};
 use quorate_node::Node;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -44,6 +46,8 @@ struct Shared {
     machines: watch::Receiver<Vec<Machine>>,
     commands: mpsc::Sender<Command>,
     conditions: watch::Receiver<Vec<Condition>>,
+    /// The health problem of gossip that is open by choice.
+    open_port: Option<Condition>,
     waiting_for: watch::Receiver<Option<String>>,
     policy: Policy,
     /// The kind of exit that `prepare_stop` tells the other machines about.
@@ -78,8 +82,8 @@ impl DiscoveryConfig {
     ///   as a restored log, the machine keeps that log's node ID.
     ///
     /// # Errors
-    /// [`DiscoveryError`] names an invalid option or address, or a file or port that cannot be
-    /// used.
+    /// [`DiscoveryError`] names an invalid option or address, a file or port that cannot be used,
+    /// or a port that other machines could use without a secret.
     pub async fn start(
         self,
         cluster: &str,
@@ -108,13 +112,9 @@ impl DiscoveryConfig {
             .await
             .map_err(bind_error)?;
         let local = socket.local_addr().map_err(bind_error)?;
+        let open_port = self.admit_port(local)?;
         let (endpoint, address) =
             addresses::advertised_address(local, self.advertised.as_deref(), &seeds).await?;
-        if self.secret.is_none() && !(endpoint.ip().is_loopback() && local.ip().is_loopback()) {
-            tracing::warn!(
-                "discovery at {address} has no secret: any host that reaches it can join the cluster; set one, the same on each machine"
-            );
-        }
         let (file, state) = open(cluster.to_owned(), directory.as_ref().to_owned(), &self).await?;
         let started_at = SystemTime::UNIX_EPOCH
             .elapsed()
@@ -171,11 +171,21 @@ impl DiscoveryConfig {
             machines,
             commands,
             conditions,
+            open_port,
             waiting_for,
             policy,
             departure,
             tasks: Mutex::new(supervisor),
         })))
+    }
+
+    /// Refuses gossip that other machines could join without a secret.
+    fn admit_port(&self, address: SocketAddr) -> Result<Option<Condition>, DiscoveryError> {
+        let exposure = Exposure::open_if(self.secret.is_none());
+        let remedy = "make member.secret the members' secret (`DiscoveryConfig::secret`)";
+        let port = Port::at("gossip", address, exposure, remedy);
+        let admitted = PortRule::insecure_if(self.insecure).admit(&port);
+        admitted.map_err(|refusal| DiscoveryError(refusal.to_string()))
     }
 
     fn profile(&self) -> Profile {
@@ -266,7 +276,7 @@ impl Discovery {
             commands.clone(),
             *policy,
         );
-        let check = report_conditions(node, self.0.conditions.clone());
+        let check = report_conditions(node, self.0.conditions.clone(), self.0.open_port.clone());
         let assigned = assigned.clone();
         tokio::spawn(async move {
             let _check = check;

@@ -39,9 +39,9 @@ impl ClientPorts {
                 Some(tls) if port.accepts_tls => Some(tls.clone()),
                 _ => None,
             };
-            let listener = listen(&port.address, settings.reuses_ports).await?;
+            let incoming = listen(&port.address, settings.reuses_ports).await?;
             ports.push(ClientPort {
-                incoming: listener.incoming,
+                incoming,
                 protocols: port.protocols,
                 tls,
             });

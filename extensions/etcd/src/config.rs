@@ -45,6 +45,12 @@ options! {
         /// The host names in the member's client URLs. They count only if `host_whitelist` is
         /// empty.
         own_hosts: Vec<String> = [Vec::new()] in [any],
+        /// Whether clients on other machines are served without a certificate while authentication
+        /// is disabled. The node then reports the problem `insecure`.
+        insecure: bool = [false] in [any],
+        /// Whether clients on other machines are served without TLS while authentication is enabled.
+        /// Their passwords and tokens are then readable on the network.
+        plaintext_passwords: bool = [false] in [any],
     }
 }
 

@@ -16,19 +16,12 @@ use crate::flags::socket_path;
 /// Maximum number of connections that the system queues for a port.
 const BACKLOG_MAX: u32 = 4096;
 
-/// A listening socket.
-pub struct Listener {
-    pub incoming: Incoming,
-    /// Whether only this machine can connect.
-    pub is_local: bool,
-}
-
 /// Listens on `HOST:PORT` or `unix://PATH`. With `reuses_port`, other sockets may listen on the
 /// same TCP port.
 ///
 /// # Errors
 /// A message that names the address.
-pub async fn listen(address: &str, reuses_port: bool) -> Result<Listener, String> {
+pub async fn listen(address: &str, reuses_port: bool) -> Result<Incoming, String> {
     let listener = match socket_path(address) {
         Some(path) => listen_unix(path.into()).await,
         None => listen_tcp(address, reuses_port).await,
@@ -36,7 +29,7 @@ pub async fn listen(address: &str, reuses_port: bool) -> Result<Listener, String
     listener.map_err(|error| format!("cannot listen on {address}: {error}"))
 }
 
-async fn listen_tcp(address: &str, reuses_port: bool) -> io::Result<Listener> {
+async fn listen_tcp(address: &str, reuses_port: bool) -> io::Result<Incoming> {
     // Prefer IPv4, because clients that are given the name try its IPv4 address.
     let found = lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6);
     let address = found.ok_or_else(|| io::Error::other("the name has no address"))?;
@@ -44,10 +37,7 @@ async fn listen_tcp(address: &str, reuses_port: bool) -> io::Result<Listener> {
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(reuses_port)?;
     socket.bind(address)?;
-    Ok(Listener {
-        incoming: socket.listen(BACKLOG_MAX)?.into(),
-        is_local: address.ip().is_loopback(),
-    })
+    Ok(socket.listen(BACKLOG_MAX)?.into())
 }
 
 /// Returns a socket for `address`, and the address to bind. `[::]` serves IPv4 too, whatever the
@@ -66,7 +56,7 @@ fn socket_for(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
     }
 }
 
-async fn listen_unix(path: PathBuf) -> io::Result<Listener> {
+async fn listen_unix(path: PathBuf) -> io::Result<Incoming> {
     // A crash leaves the socket behind. Any other file, and a socket in use, make `bind` fail.
     if fs::symlink_metadata(&path).is_ok_and(|file| file.file_type().is_socket())
         && UnixStream::connect(&path)
@@ -86,10 +76,7 @@ async fn listen_unix(path: PathBuf) -> io::Result<Listener> {
             .map_ok(|(stream, _)| stream)
             .map(Some)
     });
-    Ok(Listener {
-        incoming: Incoming::new(connections),
-        is_local: true,
-    })
+    Ok(Incoming::new(connections).trusted())
 }
 
 /// A Unix socket that removes its file when it is dropped.

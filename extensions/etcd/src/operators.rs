@@ -28,17 +28,8 @@ impl OperatorPort {
         };
         let secret = Secret::from_file(&port.secret_file)
             .map_err(|error| format!("--operator-secret-file: {error}"))?;
-        let listener = listen(&port.address, settings.reuses_ports).await?;
-        if !listener.is_local {
-            tracing::warn!(
-                "the operator port {} sends all data unencrypted: listen on a loopback address, or on a private network",
-                port.address
-            );
-        }
-        Ok(Some(Self {
-            incoming: listener.incoming,
-            secret,
-        }))
+        let incoming = listen(&port.address, settings.reuses_ports).await?;
+        Ok(Some(Self { incoming, secret }))
     }
 
     /// Serves the port until the result is dropped.

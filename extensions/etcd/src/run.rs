@@ -30,10 +30,11 @@ pub async fn run(settings: Settings) -> Result<(), Explanation> {
 
 async fn run_member(settings: &Settings) -> Result<(), Explanation> {
     let name = &settings.announcement.name;
+    // First, because an unprotected peer port must fail before any certificate is generated.
+    let mut peer_ports = PeerPorts::open(settings).await?;
     let client_ports = ClientPorts::open(settings).await?;
     let operator_port = OperatorPort::open(settings).await?;
     let mut termination = Termination::new()?;
-    let mut peer_ports = PeerPorts::open(settings).await?;
     let mut lifecycle = tokio::select! {
         prepared = Lifecycle::prepare(settings, peer_ports.tls.clone(), peer_ports.secret.clone()) => prepared?,
         () = termination.requested() => return Ok(()),

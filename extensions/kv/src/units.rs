@@ -1,10 +1,11 @@
 //! The parsers of `quorate-program`, with the types and ranges of kv's flags.
 
-use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub(crate) use quorate_program::address::{connect as connect_address, listen as listen_address};
+pub(crate) use quorate_program::address::{
+    connect as connect_address, listen_or_port as listen_address,
+};
 use quorate_program::{duration, size};
 
 /// Parses a size in bytes, such as 64k, 1mb or 512Mi.
@@ -52,14 +53,6 @@ fn whole_units(
 #[allow(clippy::unnecessary_wraps, reason = "the signature of a value parser")]
 pub(crate) fn name(text: &str) -> Result<String, String> {
     Ok(quorate_program::name::parse(text))
-}
-
-/// Returns whether `address` is a loopback address.
-pub(crate) fn is_loopback(address: &str) -> bool {
-    match address.parse::<SocketAddr>() {
-        Ok(address) => address.ip().to_canonical().is_loopback(),
-        Err(_) => address.starts_with("localhost:"),
-    }
 }
 
 #[cfg(test)]
@@ -147,24 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn is_loopback_accepts_only_loopback_addresses() {
-        for (address, expected) in [
-            ("127.0.0.1:1", true),
-            ("127.1.2.3:1", true),
-            ("[::1]:1", true),
-            ("[::ffff:127.0.0.1]:1", true),
-            ("localhost:1", true),
-            ("0.0.0.0:1", false),
-            ("[::]:1", false),
-            ("10.0.0.1:1", false),
-            ("node-1:1", false),
-        ] {
-            assert_eq!(is_loopback(address), expected, "{address}");
-        }
-    }
-
-    #[test]
-    fn listen_address_bare_port_is_all_interfaces() {
+    fn listen_address_bare_port_keeps_no_host() {
         let inputs = [
             "7000",
             ":7000",
@@ -174,8 +150,8 @@ mod tests {
             "tcp://node-1:7000/",
         ];
         let expected_values = [
-            "0.0.0.0:7000",
-            "0.0.0.0:7000",
+            ":7000",
+            ":7000",
             "0.0.0.0:7000",
             "0.0.0.0:7000",
             "[::1]:7000",

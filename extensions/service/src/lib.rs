@@ -60,8 +60,8 @@ pub use crate::configs::Configs;
 pub use crate::credentials::{ClientSecretOptions, CredentialOptions, Credentials, Reloader};
 pub use crate::engine::Engine;
 pub use crate::member::{
-    BoundMember, CommonOptions, DiscoveryOptions, Member, MemberOptions, MemberSetup, PageOptions,
-    Peer, Placement,
+    BoundMember, CommonOptions, DiscoveryOptions, ExposureOptions, Member, MemberOptions,
+    MemberSetup, PageOptions, Peer, Placement,
 };
 pub use crate::servable::Servable;
 #[cfg(feature = "program")]

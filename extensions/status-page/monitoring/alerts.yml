@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.cluster }} has the problem {{ $labels.kind }}. `quorate status` names the remedy."
       - alert: QuorateWarning
-        expr: max by (cluster, kind) (quorate_problems{severity="warning"}) > 0
+        expr: max by (cluster, kind) (quorate_problems{severity="warning", kind!="insecure"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_consensus_api::{NodeId, OptionError};
+use quorate_net::internal::{Exposure, Port, PortRule};
 use quorate_options::options;
 
 use crate::page_tls::PageTls;
@@ -42,13 +44,20 @@ options! {
         /// The password for all paths. `/health` and `/ready` also respond to a request without the
         /// password, but then omit the cause of a failure. Browsers prompt for the password;
         /// programs send it by Basic authentication with any user name, or as a Bearer token.
+        /// Without a password, other machines get only those two paths and `/metrics`.
         password: Option<PagePassword> = [None] in [any],
-        /// The setting of your program that sets the password, such as `--password-file`. The
-        /// warning about a page without a password then names that setting instead of `password`.
+        /// The setting of your program that sets the password, such as `--password-file`.
+        /// Messages about a page without a password then name that setting instead of `password`.
         password_option: Option<String> = [None] in [any],
-        /// TLS for the page, which is then served only over `https://`. Without TLS, the password
-        /// is sent in plain text.
+        /// TLS for the page, which is then served only over `https://`. Without TLS, a page with a
+        /// password opens only on a loopback address, or with `plaintext_passwords`.
         tls: Option<PageTls> = [None] in [any],
+        /// Whether other machines may read a page that has no password. The node then reports the
+        /// problem `insecure`.
+        insecure: bool = [false] in [any],
+        /// Whether other machines may send the password without TLS, for example from a proxy that
+        /// terminates TLS.
+        plaintext_passwords: bool = [false] in [any],
         /// The URLs of the other nodes' pages, such as `http://10.0.0.2:8080/`, for this page to
         /// link to.
         pages: BTreeMap<NodeId, String> = [BTreeMap::new()] in [any],
@@ -65,6 +74,25 @@ options! {
 }
 
 impl StatusPageConfig {
+    pub(crate) const fn rule(&self) -> PortRule {
+        PortRule {
+            insecure: self.insecure,
+            plaintext_passwords: self.plaintext_passwords,
+        }
+    }
+
+    pub(crate) const fn exposure(&self) -> Exposure {
+        Exposure::of_password(self.password.is_some(), self.tls.is_some())
+    }
+
+    /// Describes the page at `address` for the [rule](Self::rule).
+    pub(crate) fn port(&self, address: SocketAddr) -> Port {
+        let option = self.password_option.as_deref();
+        let option = option.unwrap_or("`StatusPageConfig::password`");
+        let remedy = format!("pass page.secret to {option}");
+        Port::at("the status page", address, self.exposure(), remedy)
+    }
+
     fn check_consistency(&self) -> Result<(), OptionError> {
         if self.ready_max >= self.connection_max {
             let problem = format!(

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_consensus_api::NodeId;
-use quorate_node::Status;
+use quorate_consensus_api::health::Condition;
+use quorate_node::{HealthCheckGuard, Status};
 use quorate_partitions::internal::map_replica;
 use quorate_partitions::{
     GroupHealth, GroupReport, HostReport, HostState, Partition, PartitionReport, Partitions,
@@ -364,6 +365,10 @@ impl<S: Partition> StatusSource for MapReplica<S> {
 
     fn status(&self) -> Status {
         map_replica(&self.0).status()
+    }
+
+    fn report(&self, condition: Condition) -> Option<HealthCheckGuard> {
+        StatusSource::report(&map_replica(&self.0), condition)
     }
 
     fn read(&self) -> ReadFuture<'_> {

@@ -9,6 +9,7 @@ use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use quorate_net::http::{Hosts, SiteRefusal, SiteRule};
+use quorate_net::internal::is_loopback;
 use quorate_node::Health;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -32,6 +33,8 @@ const DATA_POLICY: &str = "default-src 'none'; frame-ancestors 'none'";
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";
 const NO_PASSWORD: &str =
     "This page needs its password: with any user name, or as `Authorization: Bearer PASSWORD`.\n";
+const ONLY_LOOPBACK: &str = "This page has no password, so other machines get only /health, /ready and /metrics. \
+    The member's log says how to give it a password.\n";
 pub(crate) const NOT_FOUND: &str = "Not found. There are / /health /ready /metrics /status.json\n";
 
 /// Time for which a readiness result and a health check are cached, so that many clients cause no
@@ -197,7 +200,7 @@ impl Responder {
 }
 
 /// Checks the host, the origin, the method and the password of a request. Returns whether the
-/// client may read more than health and readiness, or the refusal.
+/// client may learn the cause of a failed probe, or the refusal.
 pub(crate) fn check_request<B>(
     request: &Request<B>,
     from: Option<SocketAddr>,
@@ -228,6 +231,16 @@ pub(crate) fn check_request<B>(
         return Err(Box::new(refusal));
     }
     let path = request.uri().path();
+    if !from.is_some_and(is_loopback) && config.password.is_none() && !config.insecure {
+        if matches!(path, "/health" | "/ready" | "/metrics") {
+            return Ok(false);
+        }
+        return Err(Box::new(new_response(
+            StatusCode::FORBIDDEN,
+            TEXT,
+            ONLY_LOOPBACK,
+        )));
+    }
     let may_read = authenticator.admits(request, from, config.password.as_ref());
     if !may_read && !matches!(path, "/health" | "/ready") {
         let mut refusal = new_response(StatusCode::UNAUTHORIZED, TEXT, NO_PASSWORD);

@@ -11,10 +11,11 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use quorate_consensus_api::StateMachine;
+use quorate_consensus_api::health::Condition;
 use quorate_net::ByteStream;
 use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit, PortTask};
-use quorate_node::Node;
+use quorate_node::{HealthCheckGuard, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -30,6 +31,8 @@ use crate::source::{PartitionsSource, StatusSource};
 pub struct StatusPage {
     address: SocketAddr,
     accepting: PortTask,
+    /// Reports a page that is open by choice.
+    _check: Option<HealthCheckGuard>,
 }
 
 impl StatusPageConfig {
@@ -37,7 +40,8 @@ impl StatusPageConfig {
     ///
     /// # Errors
     /// The system's error, such as an address in use; or
-    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its range.
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an option outside of its range, or if other
+    /// machines would send the password without TLS.
     pub async fn open<S: StateMachine, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -68,17 +72,8 @@ impl StatusPage {
         source: Arc<dyn StatusSource>,
         partitions: Option<Box<dyn PartitionsSource>>,
     ) -> io::Result<Self> {
-        let (listener, address) = bind(&config, address).await?;
-        if config.password.is_none() && !address.ip().to_canonical().is_loopback() {
-            let option = config
-                .password_option
-                .as_deref()
-                .unwrap_or("one with `StatusPageConfig::password`");
-            tracing::warn!(
-                node = source.status().node.0,
-                "the status page at {address} needs no password: any host that reaches it can read it; set {option}"
-            );
-        }
+        let (listener, address, open_port) = bind(&config, address).await?;
+        let check = open_port.and_then(|condition| source.report(condition));
         let responder = Arc::new(Responder::new(source.clone(), partitions, config));
         Ok(Self {
             address,
@@ -86,6 +81,7 @@ impl StatusPage {
                 &Handle::current(),
                 source.supervise(Box::pin(accept(listener, responder))),
             ),
+            _check: check,
         })
     }
 
@@ -94,10 +90,11 @@ impl StatusPage {
         address: impl ToSocketAddrs,
         handler: impl Handler,
     ) -> io::Result<Self> {
-        let (listener, address) = bind(handler.config(), address).await?;
+        let (listener, address, _) = bind(handler.config(), address).await?;
         Ok(Self {
             address,
             accepting: PortTask::spawn(&Handle::current(), accept(listener, Arc::new(handler))),
+            _check: None,
         })
     }
 
@@ -138,17 +135,29 @@ impl Handler for Responder {
     }
 }
 
-/// Checks the options, and listens on `address`.
+/// Checks the options, and listens on `address`. Also returns the health problem of a page that is
+/// open by choice.
 async fn bind(
     config: &StatusPageConfig,
     address: impl ToSocketAddrs,
-) -> io::Result<(TcpListener, SocketAddr)> {
+) -> io::Result<(TcpListener, SocketAddr, Option<Condition>)> {
     config
         .check()
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?;
-    Ok((listener, address))
+    let open_port = match config.rule().admit(&config.port(address)) {
+        Ok(open_port) => open_port,
+        // Probes and metrics need no credential, so the page opens for them.
+        Err(refusal) if config.password.is_none() => {
+            tracing::info!(
+                "other machines get only /health, /ready and /metrics, because otherwise {refusal}"
+            );
+            None
+        }
+        Err(refusal) => return Err(refusal),
+    };
+    Ok((listener, address, open_port))
 }
 
 /// Accepts connections until the future is dropped, which closes all of them.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_consensus_api::StateMachine;
-use quorate_consensus_api::health::ProblemKind;
+use quorate_consensus_api::health::{Condition, ProblemKind};
 use quorate_node::internal::{MetricFamily, NodeInternals};
-use quorate_node::{Health, Node, PlacementStatus, Status};
+use quorate_node::{Health, HealthCheckGuard, Node, PlacementStatus, Status};
 
 use crate::latency::Latency;
 
@@ -78,6 +78,11 @@ pub(crate) trait StatusSource: Send + Sync + 'static {
 
     fn status(&self) -> Status;
 
+    /// Adds `condition` to the node's health checks, until the result is dropped.
+    fn report(&self, _condition: Condition) -> Option<HealthCheckGuard> {
+        None
+    }
+
     /// Performs an empty linearizable read, which needs the leader, a majority, and this node's
     /// state machine. Also fails while the node's disk is full, because the node then refuses
     /// writes.
@@ -111,6 +116,10 @@ impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
 
     fn status(&self) -> Status {
         Self::status(self)
+    }
+
+    fn report(&self, condition: Condition) -> Option<HealthCheckGuard> {
+        Some(self.add_health_check(move |findings| findings.conditions.push(condition.clone())))
     }
 
     fn read(&self) -> ReadFuture<'_> {

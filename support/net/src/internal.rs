@@ -5,6 +5,9 @@ pub use crate::budget::{
     LoadShedder, MemoryShares, RequestBudget, RequestCharge, RequestPermit, ResponseBudget,
     ResponsePermit, SMALL_BYTES_MAX, STALL_TIMEOUT,
 };
+#[cfg(feature = "tls")]
+pub use crate::port::members_authority_signs_clients;
 pub use crate::port::{
-    AcceptLoop, Admission, ConnectionLimit, ConnectionTasks, Evicted, PortListener, PortTask,
+    AcceptLoop, Admission, ConnectionLimit, ConnectionTasks, Evicted, Exposure, Port, PortListener,
+    PortRule, PortTask, is_loopback,
 };

@@ -9,7 +9,7 @@
 //! | `auth` | shared secrets and passwords | [`Secret`], [`secret_list`], [`saved`] |
 //! | `tls` (feature `tls`) | certificates, their reload, and the handshake | `Reloadable`, `AcceptPolicy` |
 //! | `dial` | outbound connections | [`Dialer`], [`Resolver`] |
-//! | `port` | inbound connections | [`Incoming`], `AcceptLoop`, [`RefusalLog`] |
+//! | `port` | inbound connections | [`Incoming`], `AcceptLoop`, `PortRule`, [`RefusalLog`] |
 //! | `budget` | the memory and the load of a port's clients | `RequestBudget`, `ResponseBudget`, `LoadShedder` |
 //! | `http` (feature `http`) | HTTP with limits | `serve_port`, `serve_connection`, `SiteRule` |
 //!

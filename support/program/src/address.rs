@@ -20,6 +20,28 @@ pub fn listen(text: &str) -> Result<String, String> {
         .map_err(|error| error.to_string())
 }
 
+/// Parses an address as [`listen`] does, but returns a port alone as `:PORT`. For a port whose host
+/// depends on its credential; [`complete`] adds that host.
+pub fn listen_or_port(text: &str) -> Result<String, String> {
+    match port_alone(without_http(text)) {
+        Some(port) => Ok(format!(":{port}")),
+        None => listen(text),
+    }
+}
+
+/// Adds the host to a port alone: all IPv4 interfaces if the port `serves_others`, and otherwise
+/// loopback. Any other address stays as it is.
+pub fn complete(address: &str, serves_others: bool) -> String {
+    with_host(
+        address,
+        if serves_others {
+            "0.0.0.0"
+        } else {
+            "127.0.0.1"
+        },
+    )
+}
+
 /// Parses an address to connect to. A port alone, such as `6401` or `:6401`, means this machine.
 pub fn connect(text: &str) -> Result<String, String> {
     advertised(&with_host(without_http(text), "127.0.0.1"))

@@ -132,6 +132,11 @@ fn address_with_port_alone_depends_on_its_use() {
             "{text}"
         );
     }
+    for (text, alone) in [("7000", "127.0.0.1:7000"), ("*:7000", "0.0.0.0:7000")] {
+        let parsed = address::listen_or_port(text).unwrap();
+        assert_eq!(address::complete(&parsed, false), alone);
+        assert_eq!(address::complete(&parsed, true), "0.0.0.0:7000");
+    }
     assert_eq!(address::listen("*:7000").as_deref(), Ok("0.0.0.0:7000"));
     for parse in [address::listen, address::connect, address::advertised] {
         assert_eq!(parse("HTTP://node-1:7000/").as_deref(), Ok("node-1:7000"));

@@ -42,7 +42,7 @@ fn urls(path: &str) -> [(u64, String); 3] {
 fn listen(network: &DuplexNetwork, address: &str) -> Incoming {
     let (sender, incoming) = Incoming::channel();
     network.listen(address, move |stream| sender.send(stream));
-    incoming
+    incoming.trusted()
 }
 
 /// Returns the transport of member `id`, which listens at `address` and knows the three initial

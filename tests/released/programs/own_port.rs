@@ -289,7 +289,7 @@ async fn check_administration(node: &Node<Orders>, routes: &Routes) -> Fallible 
     assert!(greeter.is_served().await?);
     assert_eq!(greeter.call(&Greet("Ada".to_owned())).await?, "hello, Ada");
 
-    let incoming = routes.add("/waiting".to_owned());
+    let incoming = routes.add("/waiting".to_owned()).trusted();
     let waiting = WaitingListener::serve(incoming, CLUSTER, ClientAccess::default(), || {
         "no seeds".to_owned()
     })?;

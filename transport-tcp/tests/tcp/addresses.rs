@@ -27,8 +27,10 @@ async fn ipv6_peers_connect() {
     };
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     assert!(peers.iter().all(|(_, address)| address.is_ipv6()));
-    let mut a = Member::start(a, &identity(1), &peers, config());
-    let mut b = Member::start(b, &identity(2), &peers, config());
+    let [mut a, mut b] = [(1, a), (2, b)].map(|(node, listener)| {
+        let transport = listener.with_peers(node, peers).with_config(config());
+        Member::attach(transport.insecure(true), &identity(node))
+    });
     a.exchange_frames(&mut b).await;
 }
 

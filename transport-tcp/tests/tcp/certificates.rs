@@ -536,3 +536,43 @@ async fn optional_tls_checks_secret_on_plain_connection() {
     assert_reports(&mut a, "were given different secrets", None).await;
     nothing_arrives([a, b]).await;
 }
+
+#[tokio::test]
+async fn port_for_other_machines_needs_required_credential_or_insecure() {
+    let tls = Authority::default().tls(&name(1));
+    let secret = quorate_transport_tcp::Secret::new([1; 32]).unwrap();
+    let wildcard = async || {
+        Tcp::listen("0.0.0.0:0")
+            .await
+            .unwrap()
+            .with_peers(1, [(1, "")])
+    };
+    let channel = || quorate_transport_tcp::Incoming::channel().1;
+    // `None` for a refusal, and otherwise whether the transport reports an open port.
+    let cases = [
+        (wildcard().await, None),
+        (wildcard().await.with_tls(&tls.clone().optional()), None),
+        (Tcp::from_incoming(1, [(1, "")], channel()), None),
+        (
+            Tcp::from_incoming(1, [(1, "")], channel().trusted()),
+            Some(false),
+        ),
+        (wildcard().await.with_tls(&tls), Some(false)),
+        (
+            wildcard().await.with_secret(secret).insecure(true),
+            Some(false),
+        ),
+        (wildcard().await.insecure(true), Some(true)),
+    ];
+    for (case, (mut transport, expected)) in cases.into_iter().enumerate() {
+        let reports = transport.attach(&identity(1)).ok().map(|()| {
+            let mut findings = Findings::default();
+            transport.check_health(&mut findings);
+            findings
+                .conditions
+                .iter()
+                .any(|it| it.kind == ProblemKind::Insecure)
+        });
+        assert_eq!(reports, expected, "case {case}");
+    }
+}

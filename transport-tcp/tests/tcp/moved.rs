@@ -61,7 +61,9 @@ async fn working_log_address_overrides_configured_address() {
     let configured = format!("127.0.0.1:{port}");
     let from_log = format!("localhost:{port}");
     let mut b = Member::attach(
-        b.with_peers(2, [(1, "127.0.0.1:0")]).with_config(config()),
+        b.with_peers(2, [(1, "127.0.0.1:0")])
+            .with_config(config())
+            .insecure(true),
         &identity(2),
     );
     let a = listen()

@@ -29,7 +29,7 @@ fn transport_at(network: &DuplexNetwork, node: u64, address: &str) -> Tcp {
     captured_log::start();
     let (sender, incoming) = Incoming::channel();
     network.listen(address, move |stream| sender.send(stream));
-    Tcp::from_incoming(node, URLS, incoming)
+    Tcp::from_incoming(node, URLS, incoming.trusted())
         .with_dialer(network.dialer())
         .with_config(config())
 }
@@ -191,7 +191,7 @@ impl Dialer for Paths {
 #[tokio::test]
 async fn dialer_validates_configured_and_entered_addresses() {
     let transport = |peers: [(u64, &str); 2]| {
-        Tcp::from_incoming(1, peers, Incoming::channel().1).with_dialer(Paths)
+        Tcp::from_incoming(1, peers, Incoming::channel().1.trusted()).with_dialer(Paths)
     };
     let refused = transport([(1, "/a"), (2, "b")])
         .attach(&identity(1))
@@ -222,7 +222,8 @@ async fn errors_and_end_of_incoming_close_no_connection() {
     });
     // The stream ends after the errors and the two connections of node 2.
     let connections = futures::StreamExt::take(poll_fn(move |cx| receiver.poll_recv(cx)), 3 + 2);
-    let one = Tcp::from_incoming(1, URLS, Incoming::new(connections)).with_dialer(network.dialer());
+    let one = Tcp::from_incoming(1, URLS, Incoming::new(connections).trusted())
+        .with_dialer(network.dialer());
     let two = start(&network, 2, |tcp| tcp);
     let mut members = [Member::attach(one, &identity(1)), two];
     assert_frames_arrive(&mut members).await;

@@ -47,7 +47,7 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
     )
     .config(config)
     .storage(FileLog::open(&setup.directory)?)
-    .transport(Tcp::bind(setup.id, &peers).await?)
+    .transport(Tcp::bind(setup.id, &peers).await?.insecure(true))
     .engine::<Raft>();
     Ok(builder.start()?)
 }

@@ -105,10 +105,10 @@ fn serve_under_systemd_notifies_once_ports_are_open() {
 }
 
 #[test]
-fn serve_with_unprotected_ports_warns_about_each() {
+fn serve_with_insecure_ports_warns_about_each() {
     let mut process = ProcessCluster::default();
     let words = format!(
-        "{ALONE} --peer-listen {{peer}} --client-listen {{client}} --gateway-listen {{gateway}} --http {{page}}"
+        "{ALONE} --peer-listen {{peer}} --client-listen {{client}} --gateway-listen {{gateway}} --http {{page}} --insecure"
     );
     let mut command = process.command_for(1, PROGRAM, &words);
     process

@@ -1,4 +1,4 @@
-//! Tests that listeners log when they admit unauthenticated clients, and when a request panics.
+//! Tests that listeners refuse to be open to other machines, and log when a request panics.
 
 use quorate::backup::RestoreListener;
 use quorate::client::{
@@ -58,56 +58,43 @@ fn single_node<S: StateMachine + Default>() -> Node<S> {
 }
 
 #[tokio::test]
-async fn public_listener_without_authentication_warns_at_every_start() {
+async fn public_listener_without_authentication_opens_only_if_insecure() {
     let log = Log::capture();
     let node = single_node::<Sum>();
-    let warnings = || log.count("WARN", "need neither secret nor certificate");
     let closed =
         || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let open = || ClientAccess::default().anonymous(Permission::Administer);
-    // Whether a client listener warns, and whether a restore listener warns. A restore listener
-    // serves only administrators.
-    for (address, access, warns) in [
+    // Whether a client listener is refused, and whether a restore listener is refused. A restore
+    // listener serves only administrators.
+    for (address, access, are_refused) in [
         ("0.0.0.0:0", ClientAccess::default(), [true, false]),
-        ("0.0.0.0:0", open(), [true, true]),
         ("0.0.0.0:0", open(), [true, true]),
         (
             "0.0.0.0:0",
-            closed().anonymous(Permission::Write),
+            closed().anonymous(Permission::Read),
             [true, false],
         ),
         ("0.0.0.0:0", closed(), [false, false]),
         ("127.0.0.1:0", open(), [false, false]),
     ] {
-        let before = warnings();
-        let config = ClientListenerConfig::default();
-        let clients = config
-            .serve(
-                TcpListener::bind(address).await.unwrap(),
-                node.clone(),
-                access.clone(),
-            )
-            .unwrap();
-        let between = warnings();
-        let operators = RestoreListener::open(address, "counters", access.clone())
-            .await
-            .unwrap();
-        assert_eq!(
-            [between - before, warnings() - between],
-            warns.map(usize::from),
-            "{address}, {access:?}"
-        );
-        for (address, warns) in [clients.local_addr(), operators.local_addr()]
-            .into_iter()
-            .zip(warns)
-        {
-            assert!(
-                !warns
-                    || log.count(
-                        "WARN",
-                        &format!("neither secret nor certificate at {address}: ")
-                    ) > 0
+        for insecure in [false, true] {
+            let access = access.clone().insecure(insecure);
+            let before = log.count("WARN", "--insecure opens the client port at 0.0.0.0:");
+            let socket = TcpListener::bind(address).await.unwrap();
+            let clients =
+                ClientListenerConfig::default().serve(socket, node.clone(), access.clone());
+            let operators = RestoreListener::open(address, "counters", access.clone()).await;
+            let expected = are_refused.map(|is_refused| is_refused && !insecure);
+            assert_eq!(
+                [clients.is_err(), operators.is_err()],
+                expected,
+                "{address}, {access:?}"
             );
+            let opened = are_refused
+                .iter()
+                .filter(|is_refused| **is_refused && insecure);
+            let warnings = log.count("WARN", "--insecure opens the client port at 0.0.0.0:");
+            assert_eq!(warnings - before, opened.count(), "{address}, {access:?}");
         }
     }
 }

@@ -101,7 +101,7 @@ impl<S: StateMachine> Task<S> {
 
     /// Handles join requests and periodic polls, with at most one membership change in flight.
     async fn run_loop(mut self, mut requests: mpsc::Receiver<(SocketAddr, JoinRequest)>) {
-        let _check = report_conditions(&self.node, self.conditions.subscribe());
+        let _check = report_conditions(&self.node, self.conditions.subscribe(), None);
         let mut poll = interval(POLL_INTERVAL);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -335,13 +335,16 @@ fn runs_autopilot(status: &Status, coordinator: Option<NodeId>) -> bool {
     matches!(status.role, Role::Leader | Role::Peer) && coordinator == Some(status.node)
 }
 
-/// Adds the current `conditions` to each health check of `node`, until the result is dropped.
+/// Adds the current `conditions` and `open_port` to each health check of `node`, until the result is
+/// dropped.
 pub(crate) fn report_conditions<S: StateMachine, D>(
     node: &Node<S, D>,
     conditions: watch::Receiver<Vec<Condition>>,
+    open_port: Option<Condition>,
 ) -> HealthCheckGuard {
     node.add_health_check(move |findings| {
         findings.conditions.extend_from_slice(&conditions.borrow());
+        findings.conditions.extend(open_port.clone());
     })
 }
 

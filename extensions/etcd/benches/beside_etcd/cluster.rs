@@ -110,6 +110,8 @@ impl ComparedCluster {
                 // etcd's default quota would reject the writes of long runs.
                 command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30));
             }
+            // etcd serves other machines without credentials too, and ignores this variable.
+            command.env("ETCD_INSECURE", "true");
             let log = fs::File::create(cluster.file(host, "log"))?;
             cluster.members.push(Process::spawn(
                 command

@@ -99,9 +99,9 @@ pub fn run() -> Result<(), Failure> {
     runtime()?.block_on(async {
         let mut toggles = signal(SignalKind::user_defined1())?;
         let node = start(&flags).await?;
-        let _listener = ClientListenerConfig::default()
-            .open(address(&flags.listen_client_urls), node)
-            .await?;
+        let socket = tokio::net::TcpListener::bind(address(&flags.listen_client_urls)).await?;
+        let access = quorate::client::ClientAccess::default().insecure(true);
+        let _listener = ClientListenerConfig::default().serve(socket, node, access)?;
         while toggles.recv().await.is_some() {
             IS_STUCK.fetch_not(Relaxed);
         }
@@ -124,7 +124,7 @@ async fn start(flags: &Flags) -> Result<Node<Keys>, Failure> {
     };
     let builder = Node::builder(CLUSTER, id, peers.iter().map(|(id, _)| *id), state)
         .storage(FileLog::open(&flags.data_dir)?)
-        .transport(Tcp::bind(id, &peers).await?);
+        .transport(Tcp::bind(id, &peers).await?.insecure(true));
     Ok(match flags.engine.as_str() {
         "raft" => builder.engine::<Raft>().start()?,
         "multi-paxos" => builder.engine::<MultiPaxos>().start()?,

@@ -326,6 +326,8 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
     let config = ServerConfig::default()
         .election_timeout(node_config.election_timeout_min)
         .token_lifetime(token_lifetime)
+        .insecure(flags.is_on("insecure"))
+        .plaintext_passwords(flags.is_on("plaintext-passwords"))
         .quota_bytes(super::quota::parse(flags.value("quota-backend-bytes"))?)
         .bcrypt_cost(
             bcrypt_cost

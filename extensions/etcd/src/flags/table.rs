@@ -136,6 +136,16 @@ pub(super) const TABLE: &[Entry] = &[
         "",
         "a file with the secret for that port, which gives access to all data",
     ),
+    supported_switch(
+        "insecure",
+        "false",
+        "whether to serve other machines also on ports without a credential; anybody who reaches them can change all data",
+    ),
+    supported_switch(
+        "plaintext-passwords",
+        "false",
+        "whether other machines may authenticate without TLS, as through a proxy that terminates TLS",
+    ),
     supported(
         "peer-secret-file",
         "",

@@ -2,6 +2,7 @@
 
 mod accepting;
 mod dialer;
+mod exposure;
 mod preamble;
 
 use std::sync::Arc;
@@ -15,9 +16,10 @@ use quorate::transport::{Incoming, Secret, Tls, TransportError};
 use quorate::{Node, NodeId, Tcp};
 use quorate_etcd::{PeerTls, State};
 use quorate_net::internal::ReloadFailures;
+use quorate_program::Explanation;
 use tokio::time::sleep;
 
-use crate::flags::{PeerEncryption, PeerTlsSettings, Port, Settings, socket_path};
+use crate::flags::{PeerEncryption, PeerTlsSettings, Settings, socket_path};
 use crate::listen::listen;
 use crate::self_signed;
 use accepting::Accepting;
@@ -39,6 +41,8 @@ pub struct PeerCredentials {
     outer_tls: Option<PeerTls>,
     /// Whether a peer port accepts connections without TLS.
     accepts_plaintext: bool,
+    /// The health problems of the ports that `--insecure` opens.
+    open_ports: Vec<Condition>,
 }
 
 /// The open peer ports, and the credentials that they require.
@@ -47,32 +51,36 @@ pub struct PeerPorts {
     pub connections: Vec<Incoming>,
     pub tls: Option<PeerTls>,
     pub secret: Option<Secret>,
+    open_ports: Vec<Condition>,
 }
 
 impl PeerPorts {
     /// Opens the peer ports, and loads the credentials.
     ///
     /// # Errors
-    /// A message that names the port or the file.
-    pub async fn open(settings: &Settings) -> Result<Self, String> {
+    /// A message that names the port or the file, also if other machines could use a port without a
+    /// credential.
+    pub async fn open(settings: &Settings) -> Result<Self, Explanation> {
+        let mut connections = Vec::new();
+        for port in &settings.peer_ports {
+            connections.push(listen(&port.address, settings.reuses_ports).await?);
+        }
+        let open_ports = exposure::admit(settings, &connections)?;
         let tls = match &settings.peer_tls {
             None => None,
             Some(tls) if tls.encryption == PeerEncryption::OnDemand => load_tls_if_usable(tls),
             Some(tls) => Some(load_tls(tls).map_err(|error| error.to_string())?),
         };
-        let mut connections = Vec::new();
-        let mut exposed = Vec::new();
-        for port in &settings.peer_ports {
-            let listener = listen(&port.address, settings.reuses_ports).await?;
-            if !listener.is_local {
-                exposed.push(port);
-            }
-            connections.push(listener.incoming);
-        }
+        let secret = settings
+            .peer_secret
+            .as_ref()
+            .map(Secret::from_file)
+            .transpose();
         Ok(Self {
             connections,
             tls,
-            secret: load_secret(settings, &exposed)?,
+            secret: secret.map_err(|error| format!("--peer-secret-file: {error}"))?,
+            open_ports,
         })
     }
 
@@ -112,6 +120,7 @@ impl PeerPorts {
             built_in_tls,
             outer_tls,
             accepts_plaintext,
+            open_ports: self.open_ports,
         };
         let mut sources = Vec::new();
         for (incoming, port) in self.connections.into_iter().zip(&settings.peer_ports) {
@@ -128,8 +137,9 @@ impl PeerPorts {
         }
         let config = TcpConfig::default()
             .frame_bytes_max(settings.node_config.command_bytes_max + FRAME_OVERHEAD_BYTES);
-        let mut transport =
-            Tcp::from_incoming(id, members.to_vec(), merge(sources)).with_config(config);
+        // `open` has checked each port. The transport knows neither their addresses nor outer TLS.
+        let incoming = merge(sources).trusted();
+        let mut transport = Tcp::from_incoming(id, members.to_vec(), incoming).with_config(config);
         if has_unix_peers || credentials.outer_tls.is_some() {
             transport = transport.with_dialer(PeerDialer {
                 tls: credentials.outer_tls.clone(),
@@ -198,40 +208,6 @@ fn merge(mut ports: Vec<ConnectionSource>) -> Incoming {
     })))
 }
 
-/// Loads the members' shared secret. Without a secret or verified certificates, any host that
-/// reaches an `exposed` port can pose as a member and bypass authentication. That causes a warning,
-/// or an error if clients need certificates and the port has no TLS at all.
-fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>, String> {
-    if let Some(file) = &settings.peer_secret {
-        return Secret::from_file(file)
-            .map(Some)
-            .map_err(|error| format!("--peer-secret-file: {error}"));
-    }
-    let verifies_callers = settings
-        .peer_tls
-        .as_ref()
-        .is_some_and(|tls| tls.config.port.authority.is_some());
-    for port in exposed
-        .iter()
-        .filter(|port| port.accepts_plaintext || !verifies_callers)
-    {
-        let warning = format!(
-            "any host that reaches {} can change all data: give --peer-secret-file to all members, or use only https:// with --peer-trusted-ca-file",
-            port.address
-        );
-        if !port.accepts_tls
-            && settings
-                .tls
-                .as_ref()
-                .is_some_and(|tls| tls.config.authority.is_some())
-        {
-            return Err(format!("clients need a certificate, but {warning}"));
-        }
-        tracing::warn!("{warning}");
-    }
-    Ok(None)
-}
-
 impl PeerCredentials {
     /// Spawns a task that reloads the credentials and `operator_secret` periodically, and reports
     /// the certificates, optional TLS and failed reloads to the health checks of `node`.
@@ -239,6 +215,7 @@ impl PeerCredentials {
         let failures = Arc::new(ReloadFailures::default());
         let tls = self.outer_tls.clone();
         let accepts_plaintext = self.accepts_plaintext;
+        let open_ports = self.open_ports.clone();
         let reported = failures.clone();
         let check = node.add_health_check(move |findings| {
             if let Some(tls) = &tls {
@@ -251,6 +228,7 @@ impl PeerCredentials {
                     ));
                 }
             }
+            findings.conditions.extend_from_slice(&open_ports);
             reported.check_health(findings);
         });
         tokio::spawn(node.supervise("the reloading of credentials", async move {
@@ -281,39 +259,5 @@ impl PeerCredentials {
                 failures.record("the secrets for operators", secret.reload());
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::flags::Action;
-
-    #[test]
-    fn open_peer_port_with_client_certificates_is_rejected() {
-        let secret = |flags: &str, is_exposed: bool| {
-            let Ok(Action::Member(flags)) =
-                Action::read(flags.split(' ').map(str::to_owned), std::iter::empty())
-            else {
-                panic!("{flags}")
-            };
-            let settings = Settings::from_flags(&flags).unwrap();
-            let exposed: Vec<_> = settings.peer_ports.iter().filter(|_| is_exposed).collect();
-            load_secret(&settings, &exposed).map(|secret| secret.is_some())
-        };
-        let closed =
-            "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --trusted-ca-file=a";
-        assert!(
-            secret(closed, true)
-                .unwrap_err()
-                .contains("give --peer-secret-file")
-        );
-        assert_eq!(secret(closed, false), Ok(false));
-        assert_eq!(secret("--name=a", true), Ok(false));
-        assert!(
-            secret("--peer-secret-file=/nowhere", true)
-                .unwrap_err()
-                .contains("/nowhere")
-        );
     }
 }

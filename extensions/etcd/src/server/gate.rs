@@ -50,6 +50,15 @@ impl Gate {
         *self.0.borrow() == Phase::Closed
     }
 
+    /// Waits until the gate is open.
+    pub(super) async fn opened(&self) {
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|phase| *phase != Phase::Closed)
+            .await;
+    }
+
     /// Waits until the gate opens, or until the member has been without a leader for long. Returns
     /// true if the gate is open.
     pub(super) async fn pass(&self, member: &MemberHandle) -> bool {

@@ -11,6 +11,7 @@ mod metrics;
 mod probes;
 mod protocols;
 mod quota;
+mod remote_clients;
 mod require_leader;
 mod takeover;
 mod timekeeping;
@@ -35,7 +36,7 @@ use hyper_util::server::conn::auto::Builder;
 use quorate::Node;
 use quorate_consensus_api::OptionError;
 use quorate_net::http::{Closing, serve_port};
-use quorate_net::internal::{AcceptLoop, ConnectionLimit};
+use quorate_net::internal::{AcceptLoop, ConnectionLimit, is_loopback};
 use quorate_net::{ByteStream, Socket};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
@@ -57,6 +58,7 @@ pub use crate::server::compaction::Retention;
 use crate::server::compaction::compact;
 use crate::server::gate::Gate;
 pub use crate::server::protocols::{PortServices, Protocols};
+use crate::server::remote_clients::Channel;
 use crate::server::timekeeping::{advance_lease_time, advance_token_time, expire_leases};
 pub use crate::server::tls::{PeerTls, PeerTlsConfig, Tls, TlsConfig};
 use crate::services::kv::{put, range, transaction};
@@ -188,6 +190,9 @@ impl Server {
     }
 
     /// Accepts clients until the node stops. Dropping the future closes their connections.
+    ///
+    /// The calls of other machines are refused unless they have a client certificate, or
+    /// authentication is enabled. [`ServerConfig`] has the exceptions.
     pub async fn accept(&self, listener: TcpListener) {
         self.accept_for(listener, PortServices::Everything, None)
             .await;
@@ -219,13 +224,24 @@ impl Server {
                 .add_health_check(move |findings| tls.check_health(findings))
         });
         let limit = ConnectionLimit::Total(self.member.budgets().connections_max);
+        let is_local = incoming.is_local();
+        let report = remote_clients::report(&self.member, &self.gate, &incoming, tls.as_ref());
         let port = AcceptLoop::new("the client port", incoming, limit);
-        let serve =
-            |stream, _, closing| serve(stream, self.clone(), protocols, tls.clone(), closing);
+        let serve = |stream, _, closing| {
+            serve(
+                stream,
+                is_local,
+                self.clone(),
+                protocols,
+                tls.clone(),
+                closing,
+            )
+        };
         let stop = async {
             tokio::select! {
                 () = stopped(self.member.availability()) => {}
                 () = reload_periodically(tls.as_ref()) => {}
+                () = report, if protocols != Protocols::Metrics => {}
             }
         };
         // Each connection ends by itself, once it has sent its pending responses.
@@ -255,9 +271,10 @@ async fn promote_periodically(member: MemberHandle) {
 }
 
 /// Runs the TLS handshake if the port uses TLS, and serves the connection until the client
-/// disconnects or the port closes.
+/// disconnects or the port closes. `is_local` is true if only this machine reaches the port.
 async fn serve(
     stream: ByteStream,
+    is_local: bool,
     server: Server,
     protocols: Protocols,
     tls: Option<Tls>,
@@ -267,6 +284,7 @@ async fn serve(
         // HTTP/1 has no pings, so only TCP detects that the client of an idle stream has vanished.
         let _ = SockRef::from(tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE));
     }
+    let is_local = is_local || stream.remote_addr().is_some_and(is_loopback);
     let socket = match &tls {
         Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(socket)) => socket,
@@ -275,6 +293,12 @@ async fn serve(
         None => Socket::Plain(stream),
     };
     let is_encrypted = matches!(socket, Socket::Tls(_));
+    let channel = Channel {
+        is_local,
+        is_encrypted,
+        has_certificate: is_encrypted && tls.as_ref().is_some_and(Tls::requires_certificates),
+    };
+    let member = server.member.clone();
     let user = tls.and_then(|tls| tls.user(&socket)).map(Arc::from);
     let stream = ByteStream::from(socket);
     // The same port serves HTTP/2, so the HTTP/1 server of `quorate_net` does not fit.
@@ -300,20 +324,20 @@ async fn serve(
     let limiter = ResponseLimiter::new(server.member.budgets());
     let service = service_fn(move |request| {
         let limiter = limiter.clone();
-        admit(
-            server.clone(),
-            protocols,
-            is_encrypted,
-            user.clone(),
-            request,
-        )
-        .map(|response| Ok::<_, Infallible>(response.map(|body| limiter.limit(body))))
+        admit(server.clone(), protocols, channel, user.clone(), request)
+            .map(|response| Ok::<_, Infallible>(response.map(|body| limiter.limit(body))))
     });
     let buffered = BufferedStream::new(stream);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
+    let must_close = async {
+        tokio::select! {
+            () = closing.wait() => {}
+            () = channel.revoked(&member) => {}
+        }
+    };
     let ended = tokio::select! {
         ended = buffered.drive(connection.as_mut()) => ended,
-        () = closing.wait() => {
+        () = must_close => {
             connection.as_mut().graceful_shutdown();
             timeout(DRAIN_TIMEOUT, buffered.drive(connection)).await.unwrap_or(Ok(()))
         }
@@ -331,10 +355,11 @@ type Responding = Either<Ready<Response<Body>>, BoxFuture<'static, Response<Body
 fn admit(
     Server { member, gate }: Server,
     protocols: Protocols,
-    is_encrypted: bool,
+    channel: Channel,
     user: Option<Arc<str>>,
     request: Request<Incoming>,
 ) -> Responding {
+    let is_encrypted = channel.is_encrypted;
     if let Some(refusal) = protocols.refusal(&request) {
         return Either::Left(ready(refusal));
     }
@@ -355,6 +380,7 @@ fn admit(
         return serve_call(
             member,
             is_held.then_some(gate),
+            channel,
             user,
             request.map(Body::new),
         );
@@ -370,7 +396,7 @@ fn admit(
             is_encrypted,
             has_user: user.is_some(),
         };
-        route_http(&member, protocols.services(), client, request).await
+        route_http(&member, protocols.services(), channel, client, request).await
     }))
 }
 
@@ -394,6 +420,7 @@ fn pass_unread<'a>(
 async fn route_http(
     member: &MemberHandle,
     services: PortServices,
+    channel: Channel,
     client: gateway::Client,
     request: Request<Incoming>,
 ) -> Response<Body> {
@@ -404,7 +431,7 @@ async fn route_http(
         return refusal;
     }
     if is_call {
-        let execute = |call| serve_call(member.clone(), None, None, call);
+        let execute = |call| serve_call(member.clone(), None, channel, None, call);
         return gateway::handle(member, client, request.map(Body::new), execute).await;
     }
     let (head, body) = request.into_parts();
@@ -418,6 +445,7 @@ async fn route_http(
 fn serve_call(
     member: MemberHandle,
     gate: Option<Gate>,
+    channel: Channel,
     user: Option<Arc<str>>,
     request: Request<Body>,
 ) -> Responding {
@@ -439,7 +467,7 @@ fn serve_call(
             {
                 return no_leader().into_http();
             }
-            let Ok(response) = route_grpc(member, user, request).await;
+            let Ok(response) = route_grpc(member, channel, user, request).await;
             response
         };
         let response = call.serve(member.budgets(), member.config(), service).await;
@@ -450,6 +478,7 @@ fn serve_call(
 /// Identifies the caller, and passes the request to its gRPC service.
 async fn route_grpc(
     member: &MemberHandle,
+    channel: Channel,
     user: Option<Arc<str>>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
@@ -471,6 +500,9 @@ async fn route_grpc(
     };
     let as_caller = member.on_behalf_of(caller);
     let uri = request.uri().clone();
+    if let Err(refusal) = channel.check(&as_caller, uri.path()) {
+        return Ok(refusal.into_http());
+    }
     let (service, method) = uri
         .path()
         .trim_start_matches('/')

@@ -41,6 +41,8 @@ pub struct Tls {
 
 #[derive(Debug)]
 struct Shared {
+    /// Whether every client with TLS needs a certificate of an authority.
+    requires_certificates: bool,
     files: Reloadable<Files>,
     reload_failures: ReloadFailures,
     refusals: RefusalLog,
@@ -84,12 +86,14 @@ impl Tls {
     /// # Errors
     /// If a file cannot be read or has invalid content, or if `config` allows no version of TLS.
     pub fn new(config: TlsConfig) -> Result<Self, TransportError> {
+        let requires_certificates = config.authority.is_some();
         let files = Reloadable::new(Files {
             config,
             requires_issuer: false,
         })?;
         files.audit().warn();
         let shared = Shared {
+            requires_certificates,
             files,
             reload_failures: ReloadFailures::default(),
             refusals: RefusalLog::new("the client port").explaining(verifier::explain),
@@ -117,6 +121,14 @@ impl Tls {
             is_optional: true,
             ..self
         }
+    }
+
+    pub(crate) const fn is_optional(&self) -> bool {
+        self.is_optional
+    }
+
+    pub(crate) fn requires_certificates(&self) -> bool {
+        self.shared.requires_certificates
     }
 
     /// Reloads the files, and runs the TLS handshake. Logs a failed handshake.

@@ -122,7 +122,7 @@ async fn ipv4_wildcard_serves_both_ip_versions_on_every_port() {
     let mut cluster = EtcdCluster::new("raft");
     let flags = "--listen-client-urls=http://0.0.0.0:{client} --listen-peer-urls=http://0.0.0.0:{peer} \
         --listen-metrics-urls=http://0.0.0.0:{metrics} --initial-cluster=n1=http://{host}:{peer} \
-        --initial-advertise-peer-urls=http://{host}:{peer}";
+        --initial-advertise-peer-urls=http://{host}:{peer} --insecure";
     let flags: &str = cluster.expand(1, flags).leak();
     cluster.flags = flags.split(' ').collect();
     cluster.start_member(1, "new").await;

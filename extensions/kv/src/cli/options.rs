@@ -321,7 +321,7 @@ mod tests {
         };
         assert_eq!(
             (node.listen.as_str(), node.member.peer_listen.as_deref()),
-            ("0.0.0.0:6401", Some("0.0.0.0:7000"))
+            (":6401", Some(":7000"))
         );
         assert_eq!(
             (

@@ -89,14 +89,9 @@ pub(crate) async fn run_one(options: NodeOptions) -> Result<(), Explanation> {
     } = options;
     let of_node = |error| of_node(member.id, error);
     let configure = |configs: &mut Configs| settings.iter().for_each(|it| configs.read(it));
-    let (ports, setup) = RedisPorts::load(
-        listen.clone(),
-        tls_listen,
-        member.clone(),
-        &store,
-        configure,
-    )
-    .map_err(of_node)?;
+    let (ports, setup) =
+        RedisPorts::load(listen, tls_listen, member.clone(), &store, configure).map_err(of_node)?;
+    let listen = ports.address().to_owned();
     setup.credentials.reloader().reload_on_sighup()?;
     let mut termination = Termination::new()?;
     let phase = watch::Sender::new(Phase::Serving);

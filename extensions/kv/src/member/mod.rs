@@ -5,8 +5,10 @@ pub(crate) mod options;
 use std::io;
 use std::thread::{self, JoinHandle};
 
-use quorate::{Node, NodeId};
+use quorate::Node;
+use quorate_net::internal::Exposure;
 use quorate_program::Explanation;
+use quorate_service::internal::PlannedPort;
 use quorate_service::{
     BoundMember, Configs, MemberOptions, MemberSetup, Placement, Reloader, State,
 };
@@ -21,7 +23,6 @@ use crate::protocol::limits::Limits;
 use crate::server::passwords::Passwords;
 use crate::server::serve;
 use crate::state::store::Store;
-use crate::units::is_loopback;
 
 /// The ports of a member for Redis clients, with their limits and passwords.
 pub(crate) struct RedisPorts {
@@ -31,7 +32,6 @@ pub(crate) struct RedisPorts {
     /// The warnings about limits that were lowered.
     warnings: Vec<String>,
     passwords: Passwords,
-    has_page_password: bool,
 }
 
 /// The progress of a process towards its exit.
@@ -92,24 +92,37 @@ impl RedisPorts {
         let known = passwords.clone();
         let page_password = PagePassword::verified_by(move |given| known.is_known(given));
         configs.status_page.password = passwords.protect_page().then_some(page_password);
-        configs.status_page.password_option = Some("--requirepass-file".to_owned());
+        configs.status_page.password_option = Some("--http-password-file".to_owned());
         let reloader = Reloader::announcing(|message| console::print(message));
         let mut setup = MemberSetup::load(member, configs, reloader)?;
         passwords.add_to(setup.credentials.reloader());
         setup.default_engine = EngineChoice::default().name();
-        setup.own_ports.push(("--listen", listen.clone()));
-        setup
-            .own_ports
-            .extend(tls_listen.clone().map(|address| ("--tls-listen", address)));
+        setup.program = "quorate-kv";
+        let mut add = |flag, address, has_tls| {
+            let port = PlannedPort {
+                flag,
+                address,
+                exposure: Exposure::of_password(passwords.are_required(), has_tls),
+                remedy: "pass client.secret to --requirepass-file",
+                reports_itself: false,
+            };
+            port.add_to(&mut setup)
+        };
+        let listen = add("--listen", listen, false);
+        let tls_listen = tls_listen.map(|address| add("--tls-listen", address, true));
         let ports = Self {
             listen,
             tls_listen,
             limits,
             warnings,
             passwords,
-            has_page_password: store.passwords.http_password_file.is_some(),
         };
         Ok((ports, setup))
+    }
+
+    /// Returns the address for clients without TLS.
+    pub(crate) fn address(&self) -> &str {
+        &self.listen
     }
 
     /// Starts the member, and returns once it serves clients. An error states the cause and the
@@ -128,7 +141,6 @@ impl RedisPorts {
         for message in &self.warnings {
             console::warn(format_args!("node {id}: {message}"));
         }
-        self.check_open_ports(id, &member).map_err(of_node)?;
         let admin_command = self.admin_command(&member.setup.options, &placement);
         member.setup.configs.status_page.admin_command = Some(admin_command);
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
@@ -213,59 +225,6 @@ impl RedisPorts {
             placement.reachable_address(address)
         )
     }
-
-    /// Warns about ports that other machines can reach without authentication.
-    ///
-    /// # Errors
-    /// If clients need a password or secret on some port while another port is open. That includes
-    /// the peer port, where a client could impersonate a member. If clients need neither, an open
-    /// port causes only a warning.
-    fn check_open_ports(&self, id: NodeId, member: &BoundMember) -> Result<(), Explanation> {
-        let options = &member.setup.options;
-        let requires_password = self.passwords.are_required();
-        let requires_secret = options.common.client_secrets.are_required();
-        let peers = member.peer_address().to_string();
-        let open_password_port =
-            |address| open_port(address, requires_password, "--requirepass-file");
-        let mut open: Vec<_> = [Some(&self.listen), self.tls_listen.as_ref()]
-            .into_iter()
-            .filter_map(open_password_port)
-            .collect();
-        open.extend(open_port(
-            Some(&peers),
-            member.setup.credentials.are_required(),
-            "--secret-file",
-        ));
-        // The libraries log their own warnings about these ports.
-        let mut library_ports = Vec::new();
-        if !self.has_page_password {
-            library_ports.extend(open_password_port(options.page.http.as_ref()));
-            library_ports.extend(open_password_port(options.page.https.as_ref()));
-        }
-        library_ports.extend(open_port(
-            options.client_listen.as_ref(),
-            requires_secret,
-            "--client-secret-file",
-        ));
-        if let Some((address, option)) = open.first().or(library_ports.first())
-            && (requires_password || requires_secret)
-        {
-            return Err(Explanation::new(format!(
-                "{address} would be open to anybody, although clients need a password or secret elsewhere"
-            ))
-            .with_remedy(format!("set {option}, too, or listen on 127.0.0.1 there")));
-        }
-        let (addresses, mut options): (Vec<_>, Vec<_>) = open.into_iter().unzip();
-        options.dedup();
-        if !addresses.is_empty() {
-            console::warn(format_args!(
-                "node {id}: any client that reaches {} can change all data: set {}, or restrict access with a firewall",
-                addresses.join(" or "),
-                options.join(" and ")
-            ));
-        }
-        Ok(())
-    }
 }
 
 /// Waits until `phase` is at least `awaited`.
@@ -284,17 +243,6 @@ fn join(thread: JoinHandle<Result<(), Explanation>>) -> Result<(), Explanation> 
     thread
         .join()
         .unwrap_or_else(|_| Err(Explanation::new("a node's thread has panicked")))
-}
-
-/// Returns `address` and the `option` that secures it, if other machines can reach the address
-/// without authentication.
-fn open_port<'a>(
-    address: Option<&'a String>,
-    is_secured: bool,
-    option: &'static str,
-) -> Option<(&'a str, &'static str)> {
-    let address = address.filter(|address| !is_secured && !is_loopback(address))?;
-    Some((address, option))
 }
 
 /// Binds the address for clients without listening on it, because no client can be served before

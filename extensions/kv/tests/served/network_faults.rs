@@ -37,7 +37,7 @@ fn check_diagnoses(network: &Network) {
         "--client-admin-secret-file",
         "operator",
     ]);
-    cluster.add_options(&["--requirepass", "sesame"]);
+    cluster.add_options(&["--requirepass", "sesame", "--plaintext-passwords"]);
     for id in MEMBERS {
         network
             .run_on(id as usize, || cluster.start_member(id))

@@ -107,44 +107,22 @@ fn passwords_and_secrets_grant_only_their_permissions() {
 }
 
 #[test]
-fn open_port_causes_warning_or_prevents_start() {
+fn open_port_prevents_start_and_names_its_credential() {
     let cluster = KvCluster::unstarted(&[]);
-    let output = |options: &[&str]| {
-        let address = format!("0.0.0.0:{}", cluster.port(1, "redis"));
-        cluster
-            .start_substitute(
-                1,
-                cluster
-                    .command(1)
-                    .args(["--listen", &address])
-                    .args(options),
-            )
-            .log()
-    };
-    let open = output(&[]);
-    assert_eq!(
-        open.matches("can change all data: set --requirepass-file, or")
-            .count(),
-        1,
-        "{open}"
-    );
-    let closed = output(&["--requirepass", "sesame"]);
-    assert!(!closed.contains("can change all data"), "{closed}");
-
     let [port] = free_ports();
     let open = format!("0.0.0.0:{port}");
     for (option, remedy) in [
-        ("--client-listen", "--client-secret-file"),
-        ("--peer-listen", "--secret-file"),
+        ("--listen", "to --requirepass-file"),
+        ("--client-listen", "to --client-secret-file"),
+        ("--peer-listen", "to --secret-file"),
     ] {
-        let half_closed = ["--requirepass", "sesame", option, &open];
-        let refused =
-            output_of(cluster.command(1).args(half_closed)).expect_err("the member fails to start");
+        let refused = output_of(cluster.command(1).args([option, &open]))
+            .expect_err("the member fails to start");
         assert!(
-            refused.contains(&format!("{open} would be open to anybody")),
+            refused.contains(&format!("{open} without a credential")),
             "{refused}"
         );
-        assert!(refused.contains(&format!("set {remedy}, too")), "{refused}");
+        assert!(refused.contains(remedy), "{refused}");
     }
 }
 

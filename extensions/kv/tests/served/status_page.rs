@@ -116,33 +116,33 @@ fn status_page_with_client_password_requires_it() {
 }
 
 #[test]
-fn open_status_page_causes_warning_or_prevents_start() {
+fn page_without_password_logs_limit_and_plaintext_password_fails() {
     let cluster = KvCluster::unstarted(&[]);
-    let [port, clients] = free_ports();
+    let [port] = free_ports();
     let open = ["--http", &format!("0.0.0.0:{port}")];
     let line = wait_for_log_line(
         &cluster,
         cluster.command(1).args(open),
-        "can read it",
+        "get only /health",
         || (),
     );
     assert!(
-        line.contains("the status page at") && line.contains("set --requirepass-file"),
+        line.contains("the status page at") && line.contains("to --http-password-file"),
         "{line}"
     );
 
-    let mut secret = NamedTempFile::new().expect("a file for the test");
-    secret
+    let mut password = NamedTempFile::new().expect("a file for the test");
+    password
         .write_all(b"0123456789abcdef")
         .expect("the file is writable");
     let mut command = cluster.command(1);
     command
         .args(open)
-        .args(["--client-listen", &format!("127.0.0.1:{clients}")]);
-    command.arg("--client-secret-file").arg(secret.path());
+        .arg("--http-password-file")
+        .arg(password.path());
     let refused = output_of(&mut command).expect_err("the member fails to start");
     assert!(
-        refused.contains(&format!("0.0.0.0:{port} would be open")),
+        refused.contains(&format!("0.0.0.0:{port} without TLS")),
         "{refused}"
     );
 }

@@ -21,7 +21,8 @@ impl<S: Partition> Partitions<S> {
     /// on it until it is dropped.
     ///
     /// # Errors
-    /// The OS error, such as an address in use.
+    /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if
+    /// other machines could use the port without a credential.
     pub async fn listen(
         &self,
         address: impl ToSocketAddrs,

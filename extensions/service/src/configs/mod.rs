@@ -80,12 +80,15 @@ impl Default for Configs {
 
 /// The options that get no flag, because another flag sets them, or because they are not for
 /// operators.
-const WITHOUT_FLAG: [&str; 14] = [
+const WITHOUT_FLAG: [&str; 17] = [
     "node.seed",
     "log.inline",
     "raft.priority",
     "status-page.password-option",
     "status-page.admin-command",
+    "status-page.insecure",
+    "status-page.plaintext-passwords",
+    "discovery.insecure",
     "discovery.expected",
     "discovery.voters",
     "discovery.bootstrap",

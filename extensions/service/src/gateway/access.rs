@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::http::header::AUTHORIZATION;
-use quorate::NodeId;
 use quorate::client::{ClientAccess, Permission};
+use quorate::health::Condition;
 use quorate::internal::HttpAccess;
 use quorate_net::http::{Hosts, SiteRefusal, SiteRule};
 use quorate_net::{ByteStream, Socket};
@@ -41,24 +41,10 @@ impl Access {
         }
     }
 
-    /// Logs a warning if other machines can write to `address`, or send secrets to it in plaintext.
-    pub(super) fn warn_if_unprotected(&self, node: NodeId, address: SocketAddr) {
-        if address.ip().to_canonical().is_loopback() {
-            return;
-        }
-        if self.policy.shared().is_open_to(Permission::Write) {
-            tracing::warn!(
-                node = node.0,
-                "the gateway at {address} needs neither secret nor certificate: any host that reaches it can write; {}",
-                self.policy.open_port_remedy()
-            );
-        }
-        if self.policy.has_secrets() && !self.policy.has_tls() {
-            tracing::warn!(
-                node = node.0,
-                "the gateway at {address} has no TLS, so its clients send their secrets over the network in plaintext; give it a certificate, or listen on 127.0.0.1 behind a proxy with TLS"
-            );
-        }
+    /// Refuses `address` if other machines could use it without a credential, or would send secrets
+    /// to it without TLS. Returns the health problem of a gateway that is open by choice.
+    pub(super) fn admit_port(&self, address: SocketAddr) -> io::Result<Option<Condition>> {
+        self.policy.admit_port(PORT, address)
     }
 
     /// Runs the TLS handshake, if the gateway has TLS.

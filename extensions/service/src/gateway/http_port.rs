@@ -10,21 +10,23 @@
 //!
 //! ```no_run
 //! # async fn example(routes: axum::Router) -> std::io::Result<()> {
-//! use quorate_service::gateway::http_port;
+//! use quorate_service::gateway::http_port::{self, Audience};
 //!
 //! const BODY_BYTES_MAX: usize = 64 << 10;
 //! let routes = routes.layer(axum::extract::DefaultBodyLimit::max(BODY_BYTES_MAX));
 //! let listener = tokio::net::TcpListener::bind("127.0.0.1:8000").await?;
 //! let connections_max = http_port::connections_max(BODY_BYTES_MAX);
 //! let hosts = vec!["orders.example.com".to_owned()];
-//! http_port::serve(listener, routes, hosts, connections_max, std::future::pending()).await;
-//! # Ok(()) }
+//! let stop = std::future::pending();
+//! http_port::serve(listener, routes, Audience::Loopback, hosts, connections_max, stop).await
+//! # }
 //! ```
 //!
 //! Headers, requests and writes time out after 30 s, and a connection takes no further request
 //! after 60 s. So a stalled client does not keep its slot. A request that times out gets the
 //! status 504, or 424 if its method may write, so that clients do not repeat it by themselves.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,7 +43,7 @@ use quorate_net::ByteStream;
 use quorate_net::http::{
     Closing, Hosts, HttpLimits, SiteRefusal, SiteRule, serve_connection, serve_port,
 };
-use quorate_net::internal::{AcceptLoop, ConnectionLimit, MemoryShares};
+use quorate_net::internal::{AcceptLoop, ConnectionLimit, Exposure, MemoryShares, Port, PortRule};
 use quorate_program::memory_limit_bytes;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
@@ -58,6 +60,19 @@ const CONNECTION_LIFETIME: Duration = Duration::from_secs(60);
 /// The remedy for a request from a web page of another origin.
 pub(super) const CROSS_ORIGIN_REMEDY: &str = "serve the page from the same origin and let a proxy pass `Host`, or send the request from a server";
 
+/// The callers of a port. The port has no authentication of its own, so the program must say why
+/// other machines may use it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Audience {
+    /// Only this machine. The port must listen on a loopback address.
+    Loopback,
+    /// Any machine, because each route checks a credential itself, or has no user data.
+    AuthenticatedByRoutes,
+    /// Anybody who reaches the port, without a credential. The log names the port.
+    Insecure,
+}
+
 /// Returns the number of connections that fit into a quarter of the memory limit, if a request and
 /// its response take at most `request_bytes`.
 pub fn connections_max(request_bytes: usize) -> usize {
@@ -70,19 +85,29 @@ pub fn connections_max(request_bytes: usize) -> usize {
 ///
 /// A request must name an IP address, `localhost` or one of `hosts`, or it gets the status 421. A
 /// request from a web page of another origin gets 403.
+///
+/// # Errors
+/// [`InvalidInput`](io::ErrorKind::InvalidInput) if other machines could reach a port for
+/// [`Audience::Loopback`].
 pub async fn serve(
     listener: TcpListener,
     routes: Router,
+    audience: Audience,
     hosts: Vec<String>,
     connections_max: usize,
     stop: impl Future<Output = ()>,
-) {
+) -> io::Result<()> {
+    let exposure = Exposure::open_if(audience != Audience::AuthenticatedByRoutes);
+    let remedy = "serve the routes on a gateway, or check a credential in them (`Audience`)";
+    let port = Port::at("the HTTP port", listener.local_addr()?, exposure, remedy);
+    PortRule::insecure_if(audience == Audience::Insecure).admit(&port)?;
     let limit = ConnectionLimit::Total(connections_max);
     let port = AcceptLoop::new("the HTTP port", listener.into(), limit);
     let hosts = Arc::<[String]>::from(hosts);
     let serve =
         move |stream, _, closing| serve_routes(stream, routes.clone(), hosts.clone(), closing);
     serve_port(port, serve, stop, 2 * REQUEST_TIMEOUT).await;
+    Ok(())
 }
 
 async fn serve_routes(stream: ByteStream, routes: Router, hosts: Arc<[String]>, closing: Closing) {
@@ -169,11 +194,31 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    async fn port_for_other_machines_needs_wider_audience() {
+        for (audience, is_served) in [
+            (Audience::Loopback, false),
+            (Audience::AuthenticatedByRoutes, true),
+            (Audience::Insecure, true),
+        ] {
+            let listener = TcpListener::bind("0.0.0.0:0").await.unwrap();
+            let served = serve(listener, Router::new(), audience, Vec::new(), 1, async {});
+            assert_eq!(served.await.is_ok(), is_served, "{audience:?}");
+        }
+    }
+
+    #[tokio::test]
     async fn connection_beyond_limit_waits_for_free_slot() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let routes = Router::new().route("/", get(async || "served"));
-        tokio::spawn(serve(listener, routes, Vec::new(), 1, pending()));
+        tokio::spawn(serve(
+            listener,
+            routes,
+            Audience::Loopback,
+            Vec::new(),
+            1,
+            pending(),
+        ));
         let idle = TcpStream::connect(address).await.unwrap();
         let mut waiting = TcpStream::connect(address).await.unwrap();
         waiting.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
@@ -191,7 +236,14 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let routes = Router::new().route("/", get(async || "served"));
         let hosts = vec!["own.test".to_owned()];
-        tokio::spawn(serve(listener, routes, hosts, 1, pending()));
+        tokio::spawn(serve(
+            listener,
+            routes,
+            Audience::Loopback,
+            hosts,
+            1,
+            pending(),
+        ));
         for (headers, status) in [
             ("Host: own.test\r\nOrigin: http://own.test", 200),
             ("Host: own.test\r\nOrigin: http://other.test", 403),
@@ -220,7 +272,14 @@ mod tests {
             pending::<()>().await;
         };
         let routes = Router::new().route("/", axum::routing::any(hang));
-        tokio::spawn(serve(listener, routes, Vec::new(), 1, pending()));
+        tokio::spawn(serve(
+            listener,
+            routes,
+            Audience::Loopback,
+            Vec::new(),
+            1,
+            pending(),
+        ));
         for (method, status) in [("GET", " 504 "), ("POST", " 424 ")] {
             let mut client = TcpStream::connect(address).await.unwrap();
             let request = format!("{method} / HTTP/1.0\r\n\r\n");
@@ -246,7 +305,14 @@ mod tests {
             StatusCode::SWITCHING_PROTOCOLS
         };
         let routes = Router::new().route("/", get(upgrade));
-        tokio::spawn(serve(listener, routes, Vec::new(), 1, pending()));
+        tokio::spawn(serve(
+            listener,
+            routes,
+            Audience::Loopback,
+            Vec::new(),
+            1,
+            pending(),
+        ));
         let mut clients = Vec::new();
         for _ in 0..2 {
             let mut client = TcpStream::connect(address).await.unwrap();

@@ -54,6 +54,7 @@ use futures::FutureExt;
 use quorate::Node;
 use quorate::client::ClientAccess;
 use quorate::config::ClientListenerConfig;
+use quorate::health::HealthCheckGuard;
 use quorate_net::internal::{PortTask, ResponseBudget};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -78,6 +79,8 @@ pub struct Gateway {
     /// Completes once all connections have ended.
     stopped: oneshot::Receiver<()>,
     accepting: PortTask,
+    /// Reports a gateway that is open by choice.
+    _check: Option<HealthCheckGuard>,
 }
 
 impl Gateway {
@@ -92,8 +95,9 @@ impl Gateway {
     /// Without TLS and without secrets, a request must name an IP address, `localhost` or one of `hosts`.
     ///
     /// # Errors
-    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if a limit is out of range, or if `routes` has
-    /// a path of the gateway; another error outside a tokio runtime.
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if a limit is out of range, if `routes` has a
+    /// path of the gateway, or if other machines could use the port without a credential or would
+    /// send secrets without TLS; another error outside a tokio runtime.
     pub fn serve<S: Servable>(
         listener: TcpListener,
         node: Node<S>,
@@ -112,7 +116,9 @@ impl Gateway {
             .merge(changes::routes(node.clone(), &limits));
         let routes = routes::combine(built_in, routes, responses)?;
         let access = Access::new(access, hosts);
-        access.warn_if_unprotected(node.id(), address);
+        let check = access.admit_port(address)?.map(|condition| {
+            node.add_health_check(move |findings| findings.conditions.push(condition.clone()))
+        });
         let server = Server::new(
             routes,
             access,
@@ -130,6 +136,7 @@ impl Gateway {
             stop,
             stopped,
             accepting: PortTask::spawn(&runtime, node.supervise("its gateway", accepting)),
+            _check: check,
         })
     }
 

@@ -60,13 +60,6 @@ impl DiscoveryOptions {
         directory: &Path,
         credentials: &Credentials,
     ) -> Result<Discovery, Explanation> {
-        // Optional TLS counts too, so that no move to TLS begins that could not end.
-        if credentials.has_member_tls && credentials.secret.is_none() {
-            return Err(
-                Explanation::new("certificates do not protect the gossip of --seeds")
-                    .with_remedy("set --secret-file, too"),
-            );
-        }
         let config = config
             .secret(credentials.secret.clone())
             .replace_after(self.replace_after)

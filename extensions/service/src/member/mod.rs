@@ -7,6 +7,7 @@
 mod archive;
 mod common_options;
 mod discovery;
+pub(crate) mod exposure;
 mod options;
 mod page;
 pub(crate) mod peer;
@@ -29,6 +30,7 @@ use tokio::time::sleep;
 use self::archive::MemberArchiver;
 pub use self::common_options::CommonOptions;
 pub use self::discovery::DiscoveryOptions;
+pub use self::exposure::ExposureOptions;
 pub use self::options::MemberOptions;
 pub use self::page::PageOptions;
 pub use self::peer::Peer;
@@ -62,6 +64,7 @@ impl BoundMember {
             setup,
             peer_port,
             waiting,
+            open_ports,
             ..
         } = self;
         let (transport, discovery) = match peer_port {
@@ -72,7 +75,11 @@ impl BoundMember {
             }
         };
         let node = start_node(&setup, placement, transport, state).await?;
-        let credentials_check = node.add_health_check(setup.credentials.health_check());
+        let check_credentials = setup.credentials.health_check();
+        let credentials_check = node.add_health_check(move |findings| {
+            check_credentials(findings);
+            findings.conditions.extend_from_slice(&open_ports);
+        });
         waiting.close().await;
         let mut member = Member {
             node,
@@ -195,7 +202,9 @@ async fn start_node<S: StateMachine>(
         options, configs, ..
     } = setup;
     let (machine, log) = open_data(setup, &options.data, state.clone()).await?;
-    let transport = transport.with_config(configs.transport.clone());
+    let transport = transport
+        .with_config(configs.transport.clone())
+        .insecure(options.exposure.insecure);
     let cluster = &options.common.cluster;
     let builder = Node::builder(cluster, placement.id, placement.members, machine)
         .config(configs.node.clone())

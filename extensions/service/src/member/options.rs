@@ -8,6 +8,7 @@ use quorate_program::{address, node_id};
 use crate::credentials::CredentialOptions;
 use crate::member::common_options::CommonOptions;
 use crate::member::discovery::DiscoveryOptions;
+use crate::member::exposure::ExposureOptions;
 use crate::member::page::PageOptions;
 use crate::member::peer::Peer;
 
@@ -37,7 +38,7 @@ pub struct MemberOptions {
     pub peers: Vec<Peer>,
     /// The address to listen on for the other members, such as 0.0.0.0:7000. By default this node's
     /// address in --peer.
-    #[arg(long, value_name = "ADDR", value_parser = address::listen)]
+    #[arg(long, value_name = "ADDR", value_parser = address::listen_or_port)]
     pub peer_listen: Option<String>,
     /// Waits to be added to the running cluster although --peer lists this node, for example
     /// because the node has lost its disk. With --seeds, use --no-bootstrap instead.
@@ -45,7 +46,7 @@ pub struct MemberOptions {
     pub join: bool,
     /// The address of the client port, for clients and for the operator's commands, such as
     /// 0.0.0.0:6400.
-    #[arg(long, value_name = "ADDR", value_parser = address::listen)]
+    #[arg(long, value_name = "ADDR", value_parser = address::listen_or_port)]
     pub client_listen: Option<String>,
     /// Keeps a continuous archive in this directory, from which the state at any time of the last 7
     /// days can be restored. Use another disk than for --data.
@@ -57,6 +58,9 @@ pub struct MemberOptions {
     /// The flags for TLS and the members' secret.
     #[command(flatten)]
     pub credentials: CredentialOptions,
+    /// The flags that let a port serve other machines without protection.
+    #[command(flatten)]
+    pub exposure: ExposureOptions,
     /// The flags of the status page.
     #[command(flatten)]
     pub page: PageOptions,
@@ -78,6 +82,7 @@ impl MemberOptions {
             archive: None,
             common,
             credentials: CredentialOptions::default(),
+            exposure: ExposureOptions::default(),
             page: PageOptions::default(),
             discovery: DiscoveryOptions::default(),
         }

@@ -5,16 +5,18 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use quorate::client::ClientAccess;
+use quorate::client::{ClientAccess, Permission};
 use quorate::engine::EngineName;
+use quorate::health::Condition;
 use quorate::transport::{Peers, TcpListener as PeerListener};
 use quorate::{NodeId, Tcp};
 use quorate_discovery::{Assignment, Discovery};
-use quorate_program::Explanation;
+use quorate_program::{Explanation, address};
 
 use crate::configs::Configs;
 use crate::credentials::{Credentials, Reloader};
 use crate::engine::DEFAULT_ENGINE;
+use crate::member::exposure::PlannedPort;
 use crate::member::options::MemberOptions;
 use crate::member::peer::unique_peers;
 use crate::member::ports::check_distinct;
@@ -40,6 +42,12 @@ pub struct MemberSetup {
     /// The flag and the address of each further port of the program, so that two flags with the
     /// same port get a clear error.
     pub own_ports: Vec<(&'static str, String)>,
+    /// The program whose command `credentials` the refusal of an unprotected port suggests.
+    pub program: &'static str,
+    /// The further ports that must not serve other machines without a credential.
+    pub(super) planned_ports: Vec<PlannedPort>,
+    /// The value of `--client-listen` before it got a host.
+    given_client_listen: Option<String>,
 }
 
 impl MemberSetup {
@@ -53,20 +61,30 @@ impl MemberSetup {
         options.common.apply_to(&mut configs);
         let access = options.common.client_secrets.load(&reloader)?;
         let credentials = options.credentials.load(reloader)?;
-        Ok(Self {
+        let mut setup = Self {
             access: credentials.secure_clients(access),
+            given_client_listen: options.client_listen.clone(),
             options,
             configs,
             credentials,
             default_engine: DEFAULT_ENGINE,
             initial: None,
             own_ports: Vec::new(),
-        })
+            program: quorate::internal::program_name(),
+            planned_ports: Vec::new(),
+        };
+        setup.complete_addresses();
+        Ok(setup)
     }
 
     /// Opens the port for the other members. With discovery, also starts gossip on the current
     /// runtime, and opens listeners that say what the machine waits for.
-    pub async fn bind(self) -> Result<BoundMember, Explanation> {
+    ///
+    /// Fails, before it touches the data directory, if other machines could use any port of the
+    /// member without a credential.
+    pub async fn bind(mut self) -> Result<BoundMember, Explanation> {
+        self.widen_protected_client_port();
+        self.apply_exceptions();
         self.check().await?;
         let options = &self.options;
         let listener = match &options.peer_listen {
@@ -95,10 +113,21 @@ impl MemberSetup {
             listeners.push(listener);
         }
         let mut members = Vec::new();
-        for (setup, listener) in setups.into_iter().zip(listeners) {
+        for (mut setup, listener) in setups.into_iter().zip(listeners) {
+            setup.apply_exceptions();
             members.push(setup.bind_listed(Some(listener), peers.clone()).await?);
         }
         Ok(members)
+    }
+
+    /// Lets a port alone serve other machines if the program has added a credential since `load`.
+    fn widen_protected_client_port(&mut self) {
+        if let Some(given) = &self.given_client_listen
+            && self.options.client_listen == Some(address::complete(given, false))
+            && !self.access.is_open_to(Permission::Read)
+        {
+            self.options.client_listen = Some(address::complete(given, true));
+        }
     }
 
     fn listed_id(&self) -> NodeId {
@@ -145,6 +174,7 @@ impl MemberSetup {
             joins: self.options.join || !is_listed,
         };
         Ok(BoundMember {
+            open_ports: self.check_exposure(transport.local_addr()).await?,
             setup: self,
             peer_address: transport.local_addr(),
             peer_port: PeerPort::Listed(Box::new(transport)),
@@ -161,9 +191,10 @@ impl MemberSetup {
             access,
             ..
         } = &self;
+        let peer_address = listener.local_addr();
+        let open_ports = self.check_exposure(peer_address).await?;
         let page = configs.status_page.clone();
         let waiting = Waiting::open(options, page, credentials, access.clone()).await?;
-        let peer_address = listener.local_addr();
         let config = configs.discovery.clone();
         let discovery = options
             .discovery
@@ -182,6 +213,7 @@ impl MemberSetup {
             peer_port: PeerPort::Discovered(listener, discovery),
             placement: None,
             waiting,
+            open_ports,
         })
     }
 }
@@ -195,6 +227,8 @@ pub struct BoundMember {
     /// Unset until discovery has assigned an ID.
     placement: Option<Placement>,
     pub(super) waiting: Waiting,
+    /// The health problems of the open ports that no listener reports.
+    pub(super) open_ports: Vec<Condition>,
 }
 
 /// The port for the other members, with the source of their addresses.

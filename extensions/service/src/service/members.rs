@@ -7,6 +7,7 @@ use clap::ArgMatches;
 use futures::FutureExt;
 use futures::future::{join_all, select_all};
 use quorate::Node;
+use quorate::internal::HttpAccess;
 use quorate_program::Explanation;
 use quorate_program::signals::Termination;
 use tokio::net::TcpListener;
@@ -14,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::gateway::Gateway;
+use crate::member::exposure::{CLIENTS_REMEDY, PlannedPort};
 use crate::member::{BoundMember, Member, MemberSetup};
 use crate::servable::Servable;
 use crate::service::hooks::{Hooks, Work, explain};
@@ -59,17 +61,23 @@ impl<'a, S: Servable> Members<'a, S> {
         self.state
     }
 
-    /// Adds the gateway at the address `gateway` to `setup`, and lets the service change `setup`.
+    /// Lets the service change `setup`, and adds the gateway at the address `gateway`. Returns the
+    /// address that the gateway listens on.
     pub(super) fn prepare(
         &self,
         setup: &mut MemberSetup,
         gateway: Option<&str>,
-    ) -> Result<(), Explanation> {
-        setup
-            .own_ports
-            .extend(gateway.map(|address| (GATEWAY_FLAG, address.to_owned())));
+    ) -> Result<Option<String>, Explanation> {
         let mut preparations = self.hooks.preparations.iter();
-        preparations.try_for_each(|prepare| prepare(self.matches, setup).map_err(explain))
+        preparations.try_for_each(|prepare| prepare(self.matches, setup).map_err(explain))?;
+        let port = gateway.map(|address| PlannedPort {
+            flag: GATEWAY_FLAG,
+            address: address.to_owned(),
+            exposure: HttpAccess::new(setup.access.clone(), GATEWAY_FLAG).exposure(),
+            remedy: CLIENTS_REMEDY,
+            reports_itself: true,
+        });
+        Ok(port.map(|port| port.add_to(setup)))
     }
 
     /// Starts a member, its gateway and its tasks.

@@ -24,7 +24,7 @@ pub(super) struct ServeOptions {
     member: MemberOptions,
     /// The address of the JSON gateway, such as 0.0.0.0:8000. Off by default. The gateway has the
     /// TLS and the secrets of the client port.
-    #[arg(long, value_name = "ADDR", value_parser = address::listen, help_heading = "Node")]
+    #[arg(long, value_name = "ADDR", value_parser = address::listen_or_port, help_heading = "Node")]
     gateway_listen: Option<String>,
     /// A directory with an existing, closed database that a new cluster begins with. All initial
     /// members need the same files.
@@ -140,13 +140,12 @@ pub(super) async fn start<S: Servable>(
     members: &mut Members<'_, S>,
 ) -> Result<(), Explanation> {
     let gateway = options.gateway_listen.clone();
-    let gateway = gateway.as_deref();
     let mut setup = load(options, configs, members.state().is_on_disk())?;
     setup.default_engine = engine;
-    members.prepare(&mut setup, gateway)?;
+    let gateway = members.prepare(&mut setup, gateway.as_deref())?;
+    let gateway = gateway.as_deref();
     setup.credentials.reloader().reload_on_sighup()?;
     let member = setup.bind().await?;
-    warn_if_unprotected(&member);
     let ports = ports(&member, gateway);
     let options = member.setup.options.clone();
     // A standby machine may wait for ever, and the service manager must not end it for that.
@@ -159,16 +158,6 @@ pub(super) async fn start<S: Servable>(
     announce(members.program(), &node, &options, &ports);
     systemd::notify_ready();
     Ok(())
-}
-
-/// Warns about the port for the other members. The listeners of the other ports warn themselves.
-fn warn_if_unprotected(member: &BoundMember) {
-    let address = member.peer_address();
-    if !member.setup.credentials.are_required() && !address.ip().to_canonical().is_loopback() {
-        tracing::warn!(
-            "anybody who reaches {address} can pose as a member and change all data; set --secret-file, require TLS with --tls-cert, or restrict access with a firewall"
-        );
-    }
 }
 
 /// Lists the addresses that the member listens on.

@@ -97,7 +97,7 @@ fn file_in_any_encoding_gives_same_settings() {
     let utf_16 = utf_16.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for saved in [format!("\u{feff}{text}").into_bytes(), utf_16, text.into()] {
         let (options, configs) = read(saved, &[], &[]).unwrap();
-        assert_eq!(options.peer_listen.as_deref(), Some("0.0.0.0:7000"));
+        assert_eq!(options.peer_listen.as_deref(), Some(":7000"));
         assert_eq!(configs.node.keep_bytes, 1024);
     }
 }

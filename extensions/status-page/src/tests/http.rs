@@ -221,7 +221,7 @@ fn unprotected_page_and_wrong_passwords_are_logged() {
             .matches(words)
             .count()
     };
-    let open_page_warning = "needs no password";
+    let open_page_warning = "other machines get only /health";
     drop(open(
         &runtime,
         any_port(),
@@ -245,7 +245,7 @@ fn unprotected_page_and_wrong_passwords_are_logged() {
     let page = open(
         &runtime,
         ([0, 0, 0, 0], 0).into(),
-        config,
+        config.plaintext_passwords(true),
         fake_node(leader()),
     );
     let port = page.local_addr().port();

@@ -5,8 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_consensus_api::health::Findings;
-use quorate_net::{ByteStream, Key, RefusalLog, Secret, Socket};
+use quorate_consensus_api::health::{Condition, Findings};
+use quorate_net::internal::{Exposure, Port, PortRule};
+use quorate_net::{ByteStream, Incoming, Key, RefusalLog, Secret, Socket};
 
 use crate::protocol::permission::Permission;
 #[cfg(feature = "tls")]
@@ -16,7 +17,9 @@ use crate::server::tls::ListenerTls;
 /// and with which [`Permission`].
 ///
 /// By default there is no secret: every client may read and write, and no client may administer.
-/// Once a secret is added, clients without a secret are refused.
+/// Once a secret is added, clients without a secret are refused. A listener that other machines can
+/// reach does not open while clients without a credential may read, unless the policy is
+/// [`insecure`](Self::insecure).
 ///
 /// ```no_run
 /// # use quorate_consensus_api::Queryable;
@@ -45,8 +48,9 @@ pub struct ClientAccess {
     tls: Option<ListenerTls>,
     /// The description of the credential for each permission, for error messages.
     credential_names: BTreeMap<Permission, String>,
-    /// The setting that adds a secret, for the warning about a port without a secret.
+    /// The setting that adds a secret, for messages about a port without a secret.
     secret_option: Option<String>,
+    rule: PortRule,
     refusals: Arc<RefusalLog>,
 }
 
@@ -59,6 +63,7 @@ impl Default for ClientAccess {
             tls: None,
             credential_names: BTreeMap::new(),
             secret_option: None,
+            rule: PortRule::default(),
             refusals: Arc::new(RefusalLog::new("the client port")),
         }
     }
@@ -78,10 +83,28 @@ impl ClientAccess {
     }
 
     /// Grants `permission` to clients without a secret. Useful while a running service gets its
-    /// first secrets, or where only operators can reach the listener.
+    /// first secrets, or where only operators can reach the listener. Beyond loopback, the policy
+    /// must also be [`insecure`](Self::insecure).
     #[must_use]
     pub fn anonymous(mut self, permission: Permission) -> Self {
         self.anonymous = Some(permission);
+        self
+    }
+
+    /// Serves other machines although clients without a credential have a permission. The listener
+    /// logs that, and reports the problem `insecure`. Secrets and certificates keep their effect.
+    #[must_use]
+    pub const fn insecure(mut self, insecure: bool) -> Self {
+        self.rule.insecure = insecure;
+        self
+    }
+
+    /// Lets other machines send their secrets to an HTTP gateway without TLS, for example from a
+    /// proxy that terminates TLS. Clients must still authenticate. The client port never receives a
+    /// secret, so it does not need this.
+    #[must_use]
+    pub const fn plaintext_passwords(mut self, plaintext_passwords: bool) -> Self {
+        self.rule.plaintext_passwords = plaintext_passwords;
         self
     }
 
@@ -104,22 +127,36 @@ impl ClientAccess {
         self
     }
 
-    /// Names the setting of your program that adds a secret, such as `--secret-file`. The warning
-    /// about a port that anybody can write to then names that setting instead of this type.
+    /// Names the setting of your program that adds a secret, such as `--secret-file`. Messages
+    /// about a port without a credential then name that setting instead of this type.
     #[must_use]
     pub fn secret_option(mut self, name: impl Into<String>) -> Self {
         self.secret_option = Some(name.into());
         self
     }
 
-    /// Returns the remedy for a port that anybody can write to.
-    pub(crate) fn open_port_remedy(&self) -> String {
-        format!(
-            "set {}",
-            self.secret_option
-                .as_deref()
-                .unwrap_or("one with `ClientAccess`")
-        )
+    /// Returns the step that protects a port with this policy.
+    fn open_port_remedy(&self) -> String {
+        let option = self.secret_option.as_deref();
+        let option = option.unwrap_or("`ClientAccess::secret`");
+        if self.anonymous.is_some() {
+            format!("pass client.secret to {option}, and give anonymous clients no permission")
+        } else {
+            format!("pass client.secret to {option}")
+        }
+    }
+
+    /// Refuses `incoming` if other machines would have the permission `lowest` without a
+    /// credential. Returns the health problem of a port that is open by choice.
+    pub(crate) fn admit_port(
+        &self,
+        incoming: &Incoming,
+        lowest: Permission,
+    ) -> io::Result<Option<Condition>> {
+        let exposure = Exposure::open_if(self.is_open_to(lowest));
+        let remedy = self.open_port_remedy();
+        self.rule
+            .admit(&Port::of("the client port", incoming, exposure, remedy))
     }
 
     /// Returns the reason for refusing a call that needs `required` to a client that has only
@@ -249,9 +286,22 @@ impl HttpAccess {
         &self.0
     }
 
-    /// Returns the remedy for a port that anybody can write to.
-    pub fn open_port_remedy(&self) -> String {
-        self.0.open_port_remedy()
+    /// Returns what the port would give away to other machines.
+    pub fn exposure(&self) -> Exposure {
+        Exposure {
+            is_open: self.0.is_open_to(Permission::Read),
+            has_plaintext_passwords: self.has_secrets() && !self.has_tls(),
+        }
+    }
+
+    /// Applies the rule of all ports to the port `name`. Returns the health problem of a port that
+    /// is open by choice.
+    ///
+    /// # Errors
+    /// If the port must not serve other machines.
+    pub fn admit_port(&self, name: &str, address: SocketAddr) -> io::Result<Option<Condition>> {
+        let port = Port::at(name, address, self.exposure(), self.0.open_port_remedy());
+        self.0.rule.admit(&port)
     }
 
     /// Logs a refused request, with a rate limit for each source address and `cause`.
@@ -305,13 +355,13 @@ mod tests {
     fn open_port_remedy_names_option_of_program() {
         assert_eq!(
             ClientAccess::default().open_port_remedy(),
-            "set one with `ClientAccess`"
+            "pass client.secret to `ClientAccess::secret`"
         );
         assert_eq!(
             ClientAccess::default()
                 .secret_option("--secret")
                 .open_port_remedy(),
-            "set --secret"
+            "pass client.secret to --secret"
         );
     }
 

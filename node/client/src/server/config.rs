@@ -12,7 +12,7 @@ options! {
     /// # use quorate_consensus_api::Queryable;
     /// # use quorate_client::ClientListenerConfig;
     /// # async fn open<S: Queryable>(node: quorate_node::Node<S, ()>) -> std::io::Result<()> {
-    /// let listener = ClientListenerConfig::default().connections_max(10_000).open("0.0.0.0:6400", node).await?;
+    /// let listener = ClientListenerConfig::default().connections_max(10_000).open("127.0.0.1:6400", node).await?;
     /// # Ok(()) }
     /// ```
     #[derive(Clone, PartialEq, Eq, Debug)]

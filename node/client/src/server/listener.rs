@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
-use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::health::{Condition, Findings};
 use quorate_consensus_api::{ClusterName, Error, GroupId, NodeId, Queryable, StateMachine};
 use quorate_lock::lock;
 use quorate_net::internal::{Admission, PortTask};
@@ -40,7 +40,7 @@ use crate::server::service::{GroupService, TypedCalls};
 ///
 /// | need | function |
 /// |---|---|
-/// | serve a node on a trusted network | [`ClientListenerConfig::open`] |
+/// | serve a node to its own machine | [`ClientListenerConfig::open`] |
 /// | serve a node with an access policy, or on other connections than TCP | [`ClientListenerConfig::serve`] |
 /// | serve the groups of a host | [`ClientListenerConfig::serve_host`] |
 ///
@@ -58,6 +58,8 @@ struct Shared {
     node: NodeId,
     address: SocketAddr,
     access: Arc<ClientAccess>,
+    /// The health problem of a port that is open by choice.
+    open_port: Option<Condition>,
     /// Number of admitted connections.
     clients: Arc<AtomicUsize>,
     limits: Arc<Limits>,
@@ -71,12 +73,12 @@ struct Shared {
 }
 
 impl ClientListenerConfig {
-    /// Opens a client listener on a TCP port, for a node on a trusted network. Every client may
-    /// read and write. With port 0 the OS chooses a port.
+    /// Opens a client listener on a loopback address. Every client may read and write. With port 0
+    /// the OS chooses a port. For other machines, use [`serve`](Self::serve) with a secret.
     ///
     /// # Errors
     /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) if
-    /// an option is out of range.
+    /// an option is out of range, or if other machines could reach the address.
     pub async fn open<S: Queryable, D: 'static>(
         self,
         address: impl ToSocketAddrs,
@@ -94,8 +96,8 @@ impl ClientListenerConfig {
     /// [`Incoming`].
     ///
     /// # Errors
-    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range; another error
-    /// outside a tokio runtime.
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if an option is out of range, or if other
+    /// machines could use the port without a credential; another error outside a tokio runtime.
     pub fn serve<S: Queryable, D: 'static>(
         self,
         incoming: impl Into<Incoming>,
@@ -120,7 +122,7 @@ impl ClientListenerConfig {
         let shared = Shared::new(
             node.cluster().clone(),
             node.id(),
-            incoming.local_addr(),
+            &incoming,
             self,
             access,
             None,
@@ -154,7 +156,7 @@ impl ClientListenerConfig {
         let shared = Shared::new(
             host.cluster().clone(),
             host.id(),
-            incoming.local_addr(),
+            &incoming,
             self,
             access,
             Some(Arc::new(host.clone())),
@@ -273,7 +275,7 @@ impl Shared {
     fn new(
         cluster: ClusterName,
         node: NodeId,
-        address: SocketAddr,
+        incoming: &Incoming,
         config: ClientListenerConfig,
         access: ClientAccess,
         host: Option<Arc<dyn AnyHost>>,
@@ -281,14 +283,16 @@ impl Shared {
         config
             .check()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let open_port = access.admit_port(incoming, Permission::Read)?;
         let access = Arc::new(access);
         let clients = Arc::default();
         let limits = Arc::new(Limits::new(node, config));
         Ok(Arc::new(Self {
             cluster,
             node,
-            address,
+            address: incoming.local_addr(),
             access,
+            open_port,
             clients,
             limits,
             served: Mutex::default(),
@@ -300,13 +304,6 @@ impl Shared {
 
     /// Returns the accept loop of `incoming`.
     fn listen(self: &Arc<Self>, incoming: Incoming) -> impl Future<Output = ()> + use<> {
-        if self.access.is_open_to(Permission::Write) && !incoming.is_local() {
-            tracing::warn!(
-                node = self.node.0,
-                "clients need neither secret nor certificate at {incoming}: any host that reaches it can write; {}",
-                self.access.open_port_remedy()
-            );
-        }
         let shared = self.clone();
         let serve = move |stream, admission| shared.clone().serve(stream, admission);
         accept(incoming, self.limits.config.connections_max, serve)
@@ -318,8 +315,10 @@ impl Shared {
         let bound = (self.address.port() != 0).then(|| self.address.to_string());
         let address = self.limits.config.advertised_address.clone().or(bound);
         let access = self.access.clone();
+        let open_port = self.open_port.clone();
         move |findings| {
             access.check_health(findings);
+            findings.conditions.extend(open_port.clone());
             if address.is_some() {
                 findings.client_address.clone_from(&address);
             }

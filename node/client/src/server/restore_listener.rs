@@ -120,7 +120,7 @@ impl RestoreListener {
     ///
     /// # Errors
     /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput)
-    /// for an invalid cluster name.
+    /// for an invalid cluster name, or if other machines could restore without a credential.
     pub async fn open(
         address: impl ToSocketAddrs,
         cluster: &str,
@@ -132,7 +132,7 @@ impl RestoreListener {
     /// Listens like [`open`](Self::open), for connections that the service supplies.
     ///
     /// # Errors
-    /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name; another error
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) as for [`open`](Self::open); another error
     /// outside a tokio runtime.
     pub fn serve(
         incoming: impl Into<Incoming>,
@@ -150,11 +150,7 @@ impl RestoreListener {
         })?;
         let incoming = incoming.into();
         let address = incoming.local_addr();
-        if access.is_open_to(Permission::Administer) && !incoming.is_local() {
-            tracing::warn!(
-                "operators need neither secret nor certificate at {incoming}: any client that reaches it can give this node its state; give the service a secret for operators"
-            );
-        }
+        access.admit_port(&incoming, Permission::Administer)?;
         let (upload_sender, uploads) = mpsc::channel(1);
         let shared = Arc::new((cluster.clone(), access));
         let upload_lock = Arc::<Mutex<()>>::default();

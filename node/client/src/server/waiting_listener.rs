@@ -9,6 +9,7 @@ use quorate_net::Incoming;
 use quorate_net::internal::PortTask;
 use tokio::time::timeout;
 
+use crate::protocol::permission::Permission;
 use crate::server::accept::{accept, runtime};
 use crate::server::access::ClientAccess;
 use crate::server::handshake::server_handshake;
@@ -33,7 +34,8 @@ impl WaitingListener {
     /// result of `reason`.
     ///
     /// # Errors
-    /// An error outside a tokio runtime.
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) if other machines could use the port without a
+    /// credential; another error outside a tokio runtime.
     pub fn serve(
         incoming: impl Into<Incoming>,
         cluster: &str,
@@ -41,6 +43,7 @@ impl WaitingListener {
         reason: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let incoming = incoming.into();
+        access.admit_port(&incoming, Permission::Read)?;
         let shared = Arc::new((cluster.to_owned(), access, reason));
         let refuse = move |stream, _| {
             let shared = shared.clone();

@@ -16,6 +16,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 
 use crate::byte_stream::ByteStream;
+use crate::port::rule::is_loopback;
 
 /// Backoff after a failed accept, for example because the process has no file descriptor left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -28,7 +29,8 @@ const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED)
 ///
 /// A bound tokio `TcpListener` or `UnixListener` converts into `Incoming`.
 /// [`channel`](Self::channel) takes connections from the service's own server, and
-/// [`new`](Self::new) from any stream.
+/// [`new`](Self::new) from any stream. Their callers may be anywhere, so both need a credential
+/// unless they are [`trusted`](Self::trusted).
 pub struct Incoming {
     /// The mutex is never locked: it makes the owner `Sync`.
     connections: Mutex<BoxStream<'static, io::Result<ByteStream>>>,
@@ -76,13 +78,21 @@ impl Incoming {
         )
     }
 
+    /// Declares that the connections come only from this machine, or that the service has
+    /// authenticated them. Like those of a loopback address, they then need no credential.
+    #[must_use]
+    pub const fn trusted(mut self) -> Self {
+        self.is_local = true;
+        self
+    }
+
     /// Returns the address of the TCP listener, or `0.0.0.0:0` for any other source.
     pub const fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
 
-    /// Returns whether only this machine can connect, as with a loopback address or a Unix socket.
-    /// `false` if that is unknown.
+    /// Returns whether only this machine can connect, as with a loopback address or a Unix socket,
+    /// or whether the source is [`trusted`](Self::trusted). `false` if that is unknown.
     pub const fn is_local(&self) -> bool {
         self.is_local
     }
@@ -131,7 +141,7 @@ impl From<TcpListener> for Incoming {
         let connections = poll_fn(move |cx| listener.poll_accept(cx).map_ok(wrap).map(Some));
         Self {
             local_addr,
-            is_local: local_addr.ip().to_canonical().is_loopback(),
+            is_local: is_loopback(local_addr),
             ..Self::new(connections)
         }
     }

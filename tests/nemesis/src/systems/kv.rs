@@ -30,7 +30,7 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
     format!(
         "quorate-kv {subcommand} --engine {engine} --id {id} --data {data} --listen {redis} --client-listen {client} \
          --peer-listen {peer} --peer {peers} --secret-file {SECRET_FILE} --client-admin-secret-file {SECRET_FILE} \
-         --requirepass {PASSWORD} --election-timeout-ms 1000"
+         --requirepass {PASSWORD} --plaintext-passwords --election-timeout-ms 1000"
     )
 }
 

@@ -2,10 +2,8 @@
 
 use std::fs;
 
-use quorate::NodeId;
 use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
 use quorate_net::tls::{Certificate, authorities, caller};
-use quorate_test_base::captured_log::CapturedLog;
 use quorate_tests::authority::Authority;
 use tokio_rustls::TlsConnector;
 
@@ -143,20 +141,27 @@ async fn tls_is_required_and_certificate_grants_its_permission() {
 }
 
 #[test]
-fn port_for_other_machines_warns_without_secret_or_without_tls() {
-    let log = CapturedLog::start();
-    let open = ClientAccess::default();
-    let plain = open
-        .clone()
-        .secret(Permission::Write, Secret::new(WRITER).unwrap());
+fn port_for_other_machines_needs_secret_and_tls_or_exceptions() {
+    let open = ClientAccess::default;
+    let plain = || open().secret(Permission::Write, Secret::new(WRITER).unwrap());
     let [certificate, key] = Authority::default().issue(&["localhost"]);
     let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
-    for policy in [open, plain.clone(), plain.tls(tls)] {
-        let access = Access::new(policy, Vec::new());
-        for address in ["127.0.0.1:8000", "0.0.0.0:8000"] {
-            access.warn_if_unprotected(NodeId(1), address.parse().unwrap());
-        }
+    // `None` for a refusal, and otherwise whether the gateway reports an open port.
+    for (policy, expected) in [
+        (open(), None),
+        (open().tls(tls.clone()), None),
+        (open().plaintext_passwords(true), None),
+        (open().insecure(true), Some(true)),
+        (plain(), None),
+        (plain().insecure(true), None),
+        (plain().plaintext_passwords(true), Some(false)),
+        (plain().tls(tls.clone()).anonymous(Permission::Read), None),
+        (plain().tls(tls), Some(false)),
+    ] {
+        let access = Access::new(policy.clone(), Vec::new());
+        let admit =
+            |address: &str| Some(access.admit_port(address.parse().unwrap()).ok()?.is_some());
+        assert_eq!(admit("127.0.0.1:8000"), Some(false));
+        assert_eq!(admit("0.0.0.0:8000"), expected, "{policy:?}");
     }
-    assert_eq!(log.count("any host that reaches it can write"), 1);
-    assert_eq!(log.count("in plaintext"), 1);
 }

@@ -51,7 +51,7 @@ fn command_line(engine: Engine, id: u64, state: &'static str) -> CommandLine {
             .collect();
         format!(
             "quorate-etcd --engine {engine} --name n{id} --data-dir {data} --listen-client-urls http://{client} \
-             --listen-peer-urls {peer} --initial-cluster-state {state} --initial-cluster {}",
+             --listen-peer-urls {peer} --insecure --initial-cluster-state {state} --initial-cluster {}",
             peers.join(",")
         )
     })

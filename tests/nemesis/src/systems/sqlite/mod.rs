@@ -59,7 +59,7 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
     format!(
         "replicated-sqlite serve --id {id} --engine {engine} --data {data} --client-listen {listen} \
          --secret-file {SECRET_FILE} --client-admin-secret-file {SECRET_FILE} \
-         --peer {peers} --feed {feed} --webhook http://{webhook}/ {join}"
+         --peer {peers} --feed {feed} --insecure --webhook http://{webhook}/ {join}"
     )
 }
 
