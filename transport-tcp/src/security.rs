@@ -51,6 +51,15 @@ pub(crate) struct Protection {
     )
 )]
 impl Security {
+    /// Returns whether every caller must authenticate. An optional credential keeps nobody out.
+    pub(crate) fn is_required(&self) -> bool {
+        #[cfg(feature = "tls")]
+        if self.tls.as_ref().is_some_and(|tls| !tls.is_optional()) {
+            return true;
+        }
+        self.secret.is_some() && !self.is_secret_optional
+    }
+
     /// Checks that the certificate, if any, matches the node's identity.
     pub(crate) fn attach(&self, identity: &Identity) -> Result<(), TransportError> {
         #[cfg(feature = "tls")]
@@ -144,7 +153,7 @@ impl Security {
 
 /// Returns the condition of a node whose secret is optional, with the operator's next step.
 fn optional_secret_condition(peers_without_secret: &[NodeId]) -> Condition {
-    let setting = "--secret-optional or Tcp::with_optional_secret";
+    let setting = "--secret-optional, --peer-secret-optional or Tcp::with_optional_secret";
     let (state, remedy) = match peers_without_secret.first() {
         None => (
             "all other members have it".to_owned(),

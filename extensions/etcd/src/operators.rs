@@ -15,6 +15,7 @@ use crate::listen::listen;
 pub struct OperatorPort {
     incoming: Incoming,
     pub secret: Secret,
+    refuses_old_clients: bool,
 }
 
 impl OperatorPort {
@@ -28,16 +29,11 @@ impl OperatorPort {
         };
         let secret = Secret::from_file(&port.secret_file)
             .map_err(|error| format!("--operator-secret-file: {error}"))?;
-        let listener = listen(&port.address, settings.reuses_ports).await?;
-        if !listener.is_local {
-            tracing::warn!(
-                "the operator port {} sends all data unencrypted: listen on a loopback address, or on a private network",
-                port.address
-            );
-        }
+        let incoming = listen(&port.address, settings.reuses_ports).await?;
         Ok(Some(Self {
-            incoming: listener.incoming,
+            incoming,
             secret,
+            refuses_old_clients: port.refuses_old_clients,
         }))
     }
 
@@ -50,7 +46,9 @@ impl OperatorPort {
         node: Node<State>,
         settings: &Settings,
     ) -> Result<ClientListener, Explanation> {
-        let access = ClientAccess::default().secret(Permission::Administer, self.secret);
+        let access = ClientAccess::default()
+            .secret(Permission::Administer, self.secret)
+            .refuse_old_clients(self.refuses_old_clients);
         ClientListenerConfig::default()
             .within_memory(settings.server.memory_bytes)
             .serve(self.incoming, node, access)

@@ -134,6 +134,19 @@ impl Network {
         self.forwarder.queues()[from][to].sent_bytes
     }
 
+    /// Returns the packets of all links since the previous call. The first call begins the
+    /// recording.
+    pub fn record(&self) -> Vec<u8> {
+        let mut queues = self.forwarder.queues();
+        let take = |queue: &mut link::Queue| queue.recording.replace(Vec::new());
+        queues
+            .iter_mut()
+            .flatten()
+            .filter_map(take)
+            .flatten()
+            .collect()
+    }
+
     /// Measures the time that a datagram takes from `a` to `b` and back. Fails after 10 seconds if
     /// a packet is lost.
     pub fn round_trip(&self, a: usize, b: usize) -> io::Result<Duration> {

@@ -52,6 +52,8 @@ impl Link {
 pub(crate) struct Queue {
     pub(crate) link: Link,
     pub(crate) sent_bytes: u64,
+    /// A copy of all packets, once the recording has begun.
+    pub(crate) recording: Option<Vec<u8>>,
     packets: VecDeque<(Instant, Vec<u8>)>,
     inflight_bytes: usize,
     /// The end of the transmission of the last packet.
@@ -62,6 +64,9 @@ impl Queue {
     /// Queues or drops a packet that was sent at `now`. `random` is uniform in `0.0..1.0`.
     pub(crate) fn push(&mut self, packet: &[u8], now: Instant, random: f64) {
         self.sent_bytes += packet.len() as u64;
+        if let Some(recording) = &mut self.recording {
+            recording.extend_from_slice(packet);
+        }
         let start = self
             .busy_until
             .map_or(now, |busy_until| busy_until.max(now));

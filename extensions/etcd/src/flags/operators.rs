@@ -6,11 +6,12 @@ use quorate_program::{Explanation, address};
 
 use super::Flags;
 
-/// The values of `--listen-operator-address` and `--operator-secret-file`.
+/// The values of `--listen-operator-address`, `--operator-secret-file` and `--refuse-old-clients`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OperatorPortSettings {
     pub address: String,
     pub secret_file: PathBuf,
+    pub refuses_old_clients: bool,
 }
 
 impl OperatorPortSettings {
@@ -29,6 +30,7 @@ impl OperatorPortSettings {
         Ok(Some(Self {
             address,
             secret_file: secret_file.into(),
+            refuses_old_clients: flags.is_on("refuse-old-clients"),
         }))
     }
 }

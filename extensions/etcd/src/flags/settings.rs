@@ -41,6 +41,8 @@ pub struct Settings {
     pub reuses_ports: bool,
     /// The file with the secret that all members share.
     pub peer_secret: Option<PathBuf>,
+    /// Whether members without a secret are accepted too.
+    pub is_peer_secret_optional: bool,
     /// The certificates for peer connections, if these use TLS.
     pub peer_tls: Option<PeerTlsSettings>,
     /// The initial cluster, or the fault in its flags. As in etcd, that fault prevents only the
@@ -142,6 +144,7 @@ impl Settings {
             operator_port: OperatorPortSettings::from_flags(flags)?,
             reuses_ports: flags.is_on("socket-reuse-port"),
             peer_secret: flags.given("peer-secret-file").map(PathBuf::from),
+            is_peer_secret_optional: flags.is_on("peer-secret-optional"),
             initial: initial_cluster(flags, &name, &peer_urls),
             server: with_limits(server(flags, &node_config)?, flags, &mut warnings)?
                 .own_hosts(own_hosts),
@@ -326,6 +329,8 @@ fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, Strin
     let config = ServerConfig::default()
         .election_timeout(node_config.election_timeout_min)
         .token_lifetime(token_lifetime)
+        .insecure(flags.is_on("insecure"))
+        .plaintext_passwords(flags.is_on("plaintext-passwords"))
         .quota_bytes(super::quota::parse(flags.value("quota-backend-bytes"))?)
         .bcrypt_cost(
             bcrypt_cost

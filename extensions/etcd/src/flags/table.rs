@@ -129,17 +129,37 @@ pub(super) const TABLE: &[Entry] = &[
     supported(
         "listen-operator-address",
         "",
-        "HOST:PORT to listen on for `quorate archive`; unencrypted",
+        "HOST:PORT to listen on for `quorate archive`",
     ),
     supported(
         "operator-secret-file",
         "",
         "a file with the secret for that port, which gives access to all data",
     ),
+    supported_switch(
+        "refuse-old-clients",
+        "false",
+        "whether that port refuses `quorate` 0.1.3, whose secret encrypts nothing; a newer cluster always does",
+    ),
+    supported_switch(
+        "insecure",
+        "false",
+        "whether to serve other machines also on ports without a credential; anybody who reaches them can change all data",
+    ),
+    supported_switch(
+        "plaintext-passwords",
+        "false",
+        "whether other machines may authenticate without TLS, as through a proxy that terminates TLS",
+    ),
     supported(
         "peer-secret-file",
         "",
-        "a file with a secret by which members authenticate each other",
+        "a file with a secret that authenticates the members and encrypts their traffic",
+    ),
+    supported_switch(
+        "peer-secret-optional",
+        "false",
+        "whether to connect to members without a secret too, while a running cluster gains its first secret",
     ),
     supported(
         "peer-cert-file",

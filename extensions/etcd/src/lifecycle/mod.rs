@@ -105,6 +105,7 @@ impl Lifecycle {
         let protocol = RosterProtocol {
             tls,
             secret,
+            is_secret_optional: settings.is_peer_secret_optional,
             encryption: PeerEncryption::of(settings.peer_tls.as_ref()),
         };
         let saved = directory.load_origin()?;

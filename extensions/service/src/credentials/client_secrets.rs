@@ -25,6 +25,14 @@ pub struct ClientSecretOptions {
     /// the cluster.
     #[arg(long, value_name = "FILE")]
     pub client_admin_secret_file: Option<PathBuf>,
+    /// Still lets clients without a secret read and write, while the clients of a running cluster
+    /// get their first secrets.
+    #[arg(long)]
+    pub client_secret_optional: bool,
+    /// Refuses the secrets of clients that run quorate 0.1.3, which encrypt nothing. A cluster that
+    /// began after that release always refuses them.
+    #[arg(long)]
+    pub refuse_old_clients: bool,
 }
 
 impl ClientSecretOptions {
@@ -54,7 +62,12 @@ impl ClientSecretOptions {
                 &self.client_admin_secret_file,
             ),
         ];
-        let mut access = ClientAccess::default().secret_option("--client-secret-file");
+        let mut access = ClientAccess::default()
+            .secret_option("--client-secret-file")
+            .refuse_old_clients(self.refuse_old_clients);
+        if self.client_secret_optional {
+            access = access.anonymous(Permission::Write);
+        }
         for (permission, option, file) in files {
             if let Some(file) = file {
                 access = access.secret(permission, reloader.load_secret(option, file)?);

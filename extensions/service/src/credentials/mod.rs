@@ -46,10 +46,14 @@ pub struct CredentialOptions {
     #[arg(long, requires = "tls_cert")]
     pub tls_optional: bool,
     /// A file with a secret of at least 16 bytes that all members share. The secret authenticates
-    /// members, and encrypts only gossip. A further line `accept: SECRET` adds an accepted secret,
+    /// members, and encrypts their traffic. A further line `accept: SECRET` adds an accepted secret,
     /// for rotation. SIGHUP reloads the file.
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
+    /// Also connects to members without a secret, while a running cluster gains its first secret.
+    /// Restart one node at a time with this flag, and then one node at a time without it.
+    #[arg(long, requires = "secret_file")]
+    pub secret_optional: bool,
     /// The PEM certificate for clients, for the name or IP address at which they reach this node.
     /// With it, --client-listen accepts only TLS. May be the file of --tls-cert, if that
     /// certificate also has this name. SIGHUP reloads the file.
@@ -72,6 +76,8 @@ pub struct CredentialOptions {
 pub struct Credentials {
     /// The secret that the members share.
     pub(crate) secret: Option<Secret>,
+    /// Whether members without a secret are accepted too.
+    pub(crate) is_secret_optional: bool,
     /// Whether the member has a certificate for the other members, even if TLS is optional.
     pub(crate) has_member_tls: bool,
     #[cfg(feature = "tls")]
@@ -95,6 +101,7 @@ impl CredentialOptions {
                 .map_err(|error| error.to_string())?;
             Ok(Credentials {
                 secret,
+                is_secret_optional: self.secret_optional,
                 has_member_tls: tls.is_some(),
                 tls,
                 client_tls,
@@ -111,6 +118,7 @@ impl CredentialOptions {
         {
             None => Ok(Credentials {
                 secret,
+                is_secret_optional: self.secret_optional,
                 has_member_tls: false,
                 client_tls: None,
                 reloader,
@@ -195,13 +203,22 @@ impl Credentials {
         if matches!(&self.tls, Some(tls) if !tls.is_optional()) {
             return true;
         }
-        self.secret.is_some()
+        self.requires_secret()
+    }
+
+    /// Returns whether other members must know the secret.
+    pub(crate) const fn requires_secret(&self) -> bool {
+        self.secret.is_some() && !self.is_secret_optional
     }
 
     /// Adds the secret and the certificates to `transport`.
     pub fn secure(&self, mut transport: Tcp) -> Tcp {
-        if let Some(secret) = &self.secret {
-            transport = transport.with_secret(secret.clone());
+        if let Some(secret) = self.secret.clone() {
+            transport = if self.is_secret_optional {
+                transport.with_optional_secret(secret)
+            } else {
+                transport.with_secret(secret)
+            };
         }
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate::admin::AdminClient;
 use quorate::archive::{Archiver, ArchiverConfig, ArchiverEvent};
-use quorate::client::{ClientAccess, ClientCredentials, Permission, Secret};
+use quorate::client::{ClientAccess, ClientCredentials, Permission};
 use quorate::config::ClientListenerConfig;
 use quorate::health::{Condition, HealthCheckGuard, ProblemKind};
 use quorate::machine::Index;
@@ -20,8 +20,6 @@ use tokio::time::timeout;
 
 /// The address under which the archiver reaches its member. Log lines show it.
 const OWN_MEMBER: &str = "this process";
-/// Only this process reaches the listener, but a listener without a secret would log a warning.
-const SECRET: &str = "the archiver of this process";
 /// The buffer of a connection between the archiver and its member, in bytes.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Time for which a stop waits until the archive has the entries that the member has applied.
@@ -53,9 +51,9 @@ impl MemberArchiver {
         config: ArchiverConfig,
     ) -> Result<Self, Explanation> {
         let (connections, incoming) = Incoming::channel();
-        let secret = Secret::new(SECRET).map_err(Explanation::new)?;
-        let access = ClientAccess::default().secret(Permission::Administer, secret.clone());
-        let listener = ClientListenerConfig::default().serve(incoming, node.clone(), access);
+        let access = ClientAccess::default().anonymous(Permission::Administer);
+        let listener =
+            ClientListenerConfig::default().serve(incoming.trusted(), node.clone(), access);
         let listener = listener.map_err(Explanation::new)?;
         let sender = connections.clone();
         let dial = move |address: String| {
@@ -67,7 +65,7 @@ impl MemberArchiver {
             };
             async move { sent.map(|()| near) }
         };
-        let credentials = ClientCredentials::from(secret).dialer(dial);
+        let credentials = ClientCredentials::default().dialer(dial);
         let admin =
             AdminClient::with_credentials(node.cluster().as_str(), [OWN_MEMBER], credentials);
         let archiver = Archiver::open(directory, admin, config).await;

@@ -93,12 +93,9 @@ pub(crate) async fn server_handshake<P>(
     let name_bytes = usize::from(hello[MAGIC.len()]);
     let requested = read_more(stream, &mut hello, name_bytes).await?.to_vec();
     let destination = read_destination(stream, &mut hello).await?;
-    read_more(
-        stream,
-        &mut hello,
-        if expects_challenge { NONCE_BYTES } else { 0 },
-    )
-    .await?;
+    if expects_challenge {
+        read_more(stream, &mut hello, NONCE_BYTES).await?;
+    }
     // The permission that anonymous access or the client's certificate grants.
     let without_secret = match access.without_secret(stream) {
         Ok(without_secret) => without_secret,

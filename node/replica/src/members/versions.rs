@@ -38,10 +38,7 @@ pub(crate) struct Versions {
     /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
     /// that offers an earlier version. Such a cluster has no version to roll back to.
     pub(crate) is_cluster_new: bool,
-    /// Whether the replicated state says that the cluster began after release 0.1.3.
-    is_recorded_as_new: bool,
-    /// Whether any member has reported release 0.1.3 to this process.
-    has_met_last_release: bool,
+    age: ClusterAge,
     /// The time at which a queued finalization is withdrawn, or [`Time::MAX`].
     withdraw_at: Time,
     reports: BTreeMap<NodeId, VersionReport>,
@@ -65,6 +62,15 @@ pub(crate) struct Versions {
     decode_checks: Option<Box<DecodeChecks>>,
     /// Set while the agreed schema lacks something of this program's schema.
     schema_proposal: Option<Box<SchemaProposal>>,
+}
+
+/// The evidence on whether the cluster began after release 0.1.3.
+#[derive(Default, Debug)]
+struct ClusterAge {
+    /// Whether the replicated state says so.
+    is_recorded_as_new: bool,
+    /// Whether any member has reported release 0.1.3 to this process.
+    has_met_last_release: bool,
 }
 
 /// The state of the version query to another member.
@@ -94,8 +100,7 @@ impl Versions {
             agreed: ClusterVersion::default(),
             is_manual,
             is_cluster_new: false,
-            is_recorded_as_new: false,
-            has_met_last_release: false,
+            age: ClusterAge::default(),
             withdraw_at: Time::MAX,
             reports: BTreeMap::default(),
             query_at: Time::ZERO,
@@ -323,8 +328,8 @@ impl Versions {
 
     /// Records whether the replicated state says that the cluster began after release 0.1.3.
     pub(crate) fn record_as_new(&mut self, is_new: bool) {
-        self.changes += u64::from(is_new != self.is_recorded_as_new);
-        self.is_recorded_as_new = is_new;
+        self.changes += u64::from(is_new != self.age.is_recorded_as_new);
+        self.age.is_recorded_as_new = is_new;
     }
 
     /// Records that this process has found an existing cluster, instead of bootstrapping one.
@@ -363,8 +368,8 @@ impl Versions {
             own: *own,
             waited: *waited,
             has_agreed_schema: self.schemas.has_agreement,
-            is_cluster_new: self.is_recorded_as_new
-                || self.is_cluster_new && !self.has_met_last_release,
+            is_cluster_new: self.age.is_recorded_as_new
+                || self.is_cluster_new && !self.age.has_met_last_release,
             behind: Vec::new(),
             awaits_finalize: self.holds_back(),
         };
@@ -406,7 +411,7 @@ impl Versions {
             ..running.version
         };
         let program = running.program;
-        self.has_met_last_release |= program.is_none();
+        self.age.has_met_last_release |= program.is_none();
         let version = MemberVersion {
             runs,
             offers,

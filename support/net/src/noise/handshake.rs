@@ -4,7 +4,7 @@ use std::io;
 
 use snow::{Builder, HandshakeState, TransportState};
 
-use crate::auth::{Key, Secret};
+use crate::auth::{Key, Secret, Side};
 
 const PROTOCOL: &str = "Noise_NNpsk0_25519_AESGCM_SHA256";
 /// The purpose for which the pre-shared key is derived from a secret.
@@ -29,7 +29,7 @@ impl Initiator {
     /// # Errors
     /// If the system gives no random numbers.
     pub fn start(key: &Key, prologue: &[&[u8]]) -> io::Result<(Self, Message)> {
-        let mut state = new_state(key, prologue, |builder| builder.build_initiator())?;
+        let mut state = new_state(key, prologue, Side::Caller)?;
         let request = write_message(&mut state)?;
         Ok((Self(Box::new(state)), request))
     }
@@ -64,7 +64,7 @@ pub fn respond(
     request: &[u8],
 ) -> io::Result<Option<Accepted>> {
     for key in secret.accepted_keys() {
-        let mut state = new_state(&key, prologue, |builder| builder.build_responder())?;
+        let mut state = new_state(&key, prologue, Side::Called)?;
         // This needs no operation on the curve, so a wrong secret costs little.
         if state.read_message(request, &mut []).is_ok() {
             let response = write_message(&mut state)?;
@@ -79,11 +79,7 @@ pub fn respond(
     Ok(None)
 }
 
-fn new_state(
-    key: &Key,
-    parts: &[&[u8]],
-    build: fn(Builder<'_>) -> Result<HandshakeState, snow::Error>,
-) -> io::Result<HandshakeState> {
+fn new_state(key: &Key, parts: &[&[u8]], side: Side) -> io::Result<HandshakeState> {
     let key = key.derive(KEY_PURPOSE);
     // The lengths keep an attacker from moving bytes between the parts.
     let mut prologue = Vec::new();
@@ -93,7 +89,11 @@ fn new_state(
     }
     let state = || {
         let builder = Builder::new(PROTOCOL.parse()?);
-        build(builder.psk(0, &key)?.prologue(&prologue)?)
+        let builder = builder.psk(0, &key)?.prologue(&prologue)?;
+        match side {
+            Side::Caller => builder.build_initiator(),
+            Side::Called => builder.build_responder(),
+        }
     };
     state().map_err(io::Error::other)
 }
