@@ -3,6 +3,7 @@
 
 mod probe;
 mod programs;
+mod traffic;
 
 use std::fs::{self, Permissions};
 use std::io::{Read, Write};
