@@ -1,7 +1,7 @@
 //! [`Sink`]: a state machine with negligible cost.
 
 use quorate::machine::Raw;
-use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
 use serde::{Deserialize, Serialize};
 
 /// A state machine that counts commands and discards them.
@@ -18,4 +18,13 @@ impl StateMachine for Sink {
     }
 
     snapshot_with_serde!(nonblocking);
+}
+
+impl Queryable for Sink {
+    type Query = ();
+    type Answer = u64;
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
 }

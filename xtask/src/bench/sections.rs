@@ -36,7 +36,7 @@ pub(super) const PACKAGES: [&str; 5] = [
 ];
 
 /// The sections, in the order in which they run.
-pub(super) const SECTIONS: [Section; 13] = [
+pub(super) const SECTIONS: [Section; 14] = [
     Section {
         name: "openraft",
         about: "the library beside openraft: sustained rate, latency, snapshots",
@@ -87,6 +87,14 @@ pub(super) const SECTIONS: [Section; 13] = [
         options: "",
         short: "--keys 1000 --rounds 1",
         tables: &["comparison"],
+    },
+    Section {
+        name: "encryption",
+        about: "the throughput that the encryption with secrets costs",
+        program: Program::Bench("encryption"),
+        options: "",
+        short: "--millis 50 --rounds 1",
+        tables: &["encryption"],
     },
     Section {
         name: "groups",
