@@ -140,7 +140,7 @@ impl PartitionTable {
             .planner
             .iter()
             .flat_map(|it| it.last_error.iter().chain(&it.waits).chain(&it.actions));
-        let sentences = |it: quorate_consensus_api::health::Condition| {
+        let sentences = |it: Condition| {
             format!(
                 "{} {}",
                 quorate_node::internal::sentence(&it.cause),

@@ -72,8 +72,6 @@ pub struct CredentialOptions {
 pub struct Credentials {
     /// The secret that the members share.
     pub(crate) secret: Option<Secret>,
-    /// Whether the member has a certificate for the other members, even if TLS is optional.
-    pub(crate) has_member_tls: bool,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
     client_tls: Option<ListenerTls>,
@@ -95,7 +93,6 @@ impl CredentialOptions {
                 .map_err(|error| error.to_string())?;
             Ok(Credentials {
                 secret,
-                has_member_tls: tls.is_some(),
                 tls,
                 client_tls,
                 reloader,
@@ -111,7 +108,6 @@ impl CredentialOptions {
         {
             None => Ok(Credentials {
                 secret,
-                has_member_tls: false,
                 client_tls: None,
                 reloader,
             }),
