@@ -78,8 +78,6 @@ pub struct Credentials {
     pub(crate) secret: Option<Secret>,
     /// Whether members without a secret are accepted too.
     pub(crate) is_secret_optional: bool,
-    /// Whether the member has a certificate for the other members, even if TLS is optional.
-    pub(crate) has_member_tls: bool,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
     client_tls: Option<ListenerTls>,
@@ -102,7 +100,6 @@ impl CredentialOptions {
             Ok(Credentials {
                 secret,
                 is_secret_optional: self.secret_optional,
-                has_member_tls: tls.is_some(),
                 tls,
                 client_tls,
                 reloader,
@@ -119,7 +116,6 @@ impl CredentialOptions {
             None => Ok(Credentials {
                 secret,
                 is_secret_optional: self.secret_optional,
-                has_member_tls: false,
                 client_tls: None,
                 reloader,
             }),
