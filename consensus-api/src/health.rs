@@ -126,7 +126,7 @@ problem_kinds! {
     NotCompared = "not_compared",
     /// A member may have lost its last write in a crash, so the cluster waits for another member.
     TornTail = "torn_tail",
-    /// A member has a secret, but still accepts members without it.
+    /// A member has a secret, but still accepts members or clients without it.
     SecretOptional = "secret_optional",
     /// A client uses the handshake of release 0.1.3, whose secret encrypts nothing.
     OldClient = "old_client",

@@ -34,7 +34,7 @@ pub(crate) enum Refusal {
     )]
     UnsupportedRelease { me: NodeId, peer: NodeId },
     #[error(
-        "node {peer} runs quorate 0.1.3, whose secret encrypts nothing, and node {me} refuses it, because its cluster is new or was upgraded completely; upgrade node {peer}"
+        "node {peer} runs quorate 0.1.3, whose secret encrypts nothing, and node {me} refuses it, because its cluster is new or was upgraded completely; upgrade node {peer}, or start node {me} with --join if it has lost its data during an upgrade"
     )]
     OldHandshake { me: NodeId, peer: NodeId },
     #[error(

@@ -425,7 +425,8 @@ impl Transport for Tcp {
     }
 
     fn refuse_old_members(&self, refuses: bool) {
-        self.security.refuses_old_members.send_replace(refuses);
+        let changes = |value: &mut bool| std::mem::replace(value, refuses) != refuses;
+        self.security.refuses_old_members.send_if_modified(changes);
     }
 
     fn check_health(&self, findings: &mut Findings) {

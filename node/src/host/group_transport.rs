@@ -74,6 +74,9 @@ impl Drop for GroupRegistration {
             group,
             ..
         } = &self.transport;
+        if lock(&shared.groups_with_old_members).contains(group) {
+            self.transport.refuse_old_members(true);
+        }
         lock(&shared.mailboxes).remove(group);
         shared
             .counts
@@ -215,8 +218,16 @@ impl Transport for GroupTransport {
         self.if_group_zero(|transport| transport.set_store(node, store));
     }
 
+    /// The groups share their connections, so the host refuses old members only if all groups do.
     fn refuse_old_members(&self, refuses: bool) {
-        self.if_group_zero(|transport| transport.refuse_old_members(refuses));
+        let mut accepting = lock(&self.shared.groups_with_old_members);
+        if refuses {
+            accepting.remove(&self.group);
+        } else {
+            accepting.insert(self.group);
+        }
+        self.shared
+            .with_transport(|transport| transport.refuse_old_members(accepting.is_empty()));
     }
 
     fn peers(&self) -> Vec<PeerConnection> {

@@ -3,7 +3,7 @@
 //!
 //! The lock order is the order of the fields. A mailbox's lock comes last.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Waker;
@@ -42,6 +42,8 @@ pub(crate) struct HostShared {
     pub(crate) peers: Mutex<Peers>,
     /// The frames that the host's task has not collected yet, for each worker's queue.
     pub(crate) staged: Box<[Mutex<Staged>]>,
+    /// The running groups that may have a member of release 0.1.3.
+    pub(crate) groups_with_old_members: Mutex<BTreeSet<GroupId>>,
     /// The host's transport. `None` once the host has ended.
     pub(crate) transport: Mutex<Option<Box<dyn Transport>>>,
 }

@@ -42,8 +42,11 @@ async fn wildcard_listener_is_reached_at_specific_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let at = |bound: SocketAddr| SocketAddr::from(([127, 0, 0, 1], bound.port()));
     let peers = [(1, at(a.local_addr())), (2, at(b.local_addr()))];
-    let mut a = Member::start(a, &identity(1), &peers, config());
-    let mut b = Member::start(b, &identity(2), &peers, config());
+    let secret = quorate_transport_tcp::Secret::new([1; 32]).unwrap();
+    let [mut a, mut b] = [(a, 1), (b, 2)].map(|(listener, node)| {
+        let tcp = listener.with_peers(node, peers).with_config(config());
+        Member::attach(tcp.with_secret(secret.clone()), &identity(node))
+    });
     a.exchange_frames(&mut b).await;
     assert_eq!(
         *a.tcp.peers()[0].address,

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::Args;
 use quorate::client::Permission;
-use quorate::health::Condition;
+use quorate::health::{Condition, ProblemKind};
 use quorate_net::internal::{Exposure, Port, PortRule, is_loopback};
 use quorate_program::{Explanation, address};
 use tokio::net::lookup_host;
@@ -61,7 +61,7 @@ pub struct PlannedPort {
 impl PlannedPort {
     /// Adds the port to `setup`, and returns the address to listen on.
     pub fn add_to(mut self, setup: &mut MemberSetup) -> String {
-        self.address = setup.complete(self.flag, &self.address, self.exposure.is_open);
+        self.address = setup.complete(self.flag, &self.address, self.exposure);
         let address = self.address.clone();
         setup.own_ports.push((self.flag, address.clone()));
         setup.planned_ports.push(self);
@@ -104,19 +104,24 @@ impl MemberSetup {
         port.add_to(self)
     }
 
-    /// Adds the host to a port alone. An open port gets loopback only if the whole cluster is on
-    /// this machine. Other machines would otherwise lose the port unnoticed, so the start must fail.
-    fn complete(&self, flag: &str, given: &str, is_open: bool) -> String {
+    /// Adds the host to a port alone. A port that must not serve other machines gets loopback only
+    /// if the whole cluster is on this machine. Other machines would otherwise lose the port unnoticed, so the start must fail.
+    fn complete(&self, flag: &str, given: &str, exposure: Exposure) -> String {
         let options = &self.options;
         let peers = options.peers.iter().map(|peer| &peer.address);
         let mut members = peers
             .chain(&options.discovery.seeds)
             .chain(&options.discovery.peer_advertise);
         let serves_others =
-            !is_open || options.exposure.insecure || !members.all(|it| names_loopback(it));
+            options.exposure.rule().permits(exposure) || !members.all(|it| names_loopback(it));
         let completed = address::complete(given, serves_others);
         if !serves_others && completed != given {
-            tracing::info!("{flag} has no credential, so it listens only on {completed}");
+            let fault = if exposure.is_open {
+                "has no credential"
+            } else {
+                "takes passwords without TLS"
+            };
+            tracing::info!("{flag} {fault}, so it listens only on {completed}");
         }
         completed
     }
@@ -125,11 +130,13 @@ impl MemberSetup {
     pub(super) fn complete_addresses(&mut self) {
         if let Some(given) = &self.options.peer_listen {
             let is_open = self.is_member_port_open() || self.is_gossip_open();
-            self.options.peer_listen = Some(self.complete("--peer-listen", given, is_open));
+            self.options.peer_listen =
+                Some(self.complete("--peer-listen", given, Exposure::open_if(is_open)));
         }
         if let Some(given) = &self.options.client_listen {
             let is_open = self.access.is_open_to(Permission::Read);
-            self.options.client_listen = Some(self.complete("--client-listen", given, is_open));
+            self.options.client_listen =
+                Some(self.complete("--client-listen", given, Exposure::open_if(is_open)));
         }
     }
 
@@ -178,6 +185,14 @@ impl MemberSetup {
         let mut conditions = Vec::new();
         for (port, _) in ports.iter().filter(|(_, is_reported)| !is_reported) {
             conditions.extend(rule.admit(port).map_err(Explanation::new)?);
+        }
+        // Also on loopback, where a proxy may pass on the requests of other machines.
+        if self.options.common.client_secrets.client_secret_optional {
+            let cause = "clients need no secret to read and write";
+            let remedy = "once all clients have their secrets, restart one member at a time without --client-secret-optional";
+            conditions.push(
+                Condition::warning(ProblemKind::SecretOptional, cause, remedy).subject("clients"),
+            );
         }
         Ok(conditions)
     }

@@ -55,7 +55,7 @@ pub(crate) struct Admitted<P> {
     pub(crate) socket: Socket<ByteStream>,
     pub(crate) permission: Permission,
     pub(crate) permit: P,
-    /// Whether the client has proven its secret as release 0.1.3 does.
+    /// Whether the client has proven its secret as release 0.1.3 does, and nothing is encrypted.
     pub(crate) is_old: bool,
 }
 
@@ -68,7 +68,7 @@ pub(crate) async fn server_handshake<P>(
     mut socket: Socket<ByteStream>,
     cluster: &str,
     access: &ClientAccess,
-    accepts_old_clients: bool,
+    accepts_old_clients: impl Fn() -> bool,
     take_permit: impl FnOnce(Destination) -> Result<P, String>,
 ) -> io::Result<Option<Admitted<P>>> {
     let stream = &mut socket;
@@ -110,7 +110,7 @@ pub(crate) async fn server_handshake<P>(
         ChallengeResponse::NoSecret
     };
     let mut welcome = vec![WELCOME];
-    let is_old = matches!(response, ChallengeResponse::Mac { .. });
+    let is_old = matches!(response, ChallengeResponse::Mac { .. }) && !stream.uses_tls();
     let proven = match response {
         ChallengeResponse::Noise(
             permission,
@@ -122,7 +122,7 @@ pub(crate) async fn server_handshake<P>(
             socket = socket.encrypted(session);
             Some(permission)
         }
-        ChallengeResponse::Mac { permission, proof } if accepts_old_clients => {
+        ChallengeResponse::Mac { permission, proof } if accepts_old_clients() => {
             welcome.extend_from_slice(&proof);
             Some(permission)
         }
@@ -315,7 +315,7 @@ mod tests {
         let client_side = client_handshake(client, cluster, &Destination::DEFAULT, credentials);
         let (outcome, admitted) = join!(
             client_side,
-            server_handshake(member, "orchard", access, false, |_| Ok(()))
+            server_handshake(member, "orchard", access, || false, |_| Ok(()))
         );
         (
             outcome.map(drop).map_err(|failure| failure.reason),
@@ -409,7 +409,7 @@ mod tests {
             rest
         };
         let serve = async {
-            let admitted = server_handshake(member, "orchard", &access, true, |_| Ok(())).await;
+            let admitted = server_handshake(member, "orchard", &access, || true, |_| Ok(())).await;
             if let Some(mut admitted) = admitted.unwrap() {
                 write_flushed(&mut admitted.socket, b"a balance")
                     .await
@@ -505,10 +505,16 @@ mod tests {
             (ClientCredentials::default(), ASKS_FOR_SECRET),
         ] {
             let [client, member] = connected().await;
-            let admitting = server_handshake(member, "orchard", &access, true, |destination| {
-                assert_eq!(destination, group);
-                Err::<(), _>("no group 7".to_owned())
-            });
+            let admitting = server_handshake(
+                member,
+                "orchard",
+                &access,
+                || true,
+                |destination| {
+                    assert_eq!(destination, group);
+                    Err::<(), _>("no group 7".to_owned())
+                },
+            );
             let (outcome, _) = join!(
                 client_handshake(client, "orchard", &group, &credentials),
                 admitting
@@ -529,7 +535,7 @@ mod tests {
             unknown_peer.write_all(to_member).await.unwrap();
             unknown_peer.shutdown().await.unwrap();
             let access = ClientAccess::default().secret(Permission::Read, secret(1));
-            let admitted = server_handshake(member, "orchard", &access, true, |_| Ok(())).await;
+            let admitted = server_handshake(member, "orchard", &access, || true, |_| Ok(())).await;
             let [client, mut unknown_peer] = connected().await;
             unknown_peer.write_all(to_client).await.unwrap();
             unknown_peer.shutdown().await.unwrap();

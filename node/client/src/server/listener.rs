@@ -377,15 +377,18 @@ impl Shared {
         lock(&self.managed).clone()
     }
 
-    /// Returns whether clients of release 0.1.3 may use their secrets. The lowest group stands for
-    /// the cluster, because later groups of an upgraded cluster are new.
+    /// Returns whether clients of release 0.1.3 may use their secrets. An upgraded cluster may have
+    /// new groups, so one older group is enough.
     fn accepts_old_clients(&self) -> bool {
+        if self.access.refuses_old_clients {
+            return false;
+        }
         let mut managed = self.managed().into_iter();
-        let upgrade = match managed.find_map(|groups| (groups.find)(GroupId::ZERO)) {
-            Some(node) => Some(node.upgrade()),
-            None => lock(&self.served).values().next().map(|it| it.upgrade()),
-        };
-        !self.access.refuses_old_clients && !upgrade.is_some_and(|it| it.is_cluster_new())
+        if let Some(map) = managed.find_map(|groups| (groups.find)(GroupId::ZERO)) {
+            return !map.upgrade().is_cluster_new();
+        }
+        let served = lock(&self.served);
+        served.is_empty() || served.values().any(|it| !it.upgrade().is_cluster_new())
     }
 
     /// Runs the handshake, and then serves the connection until it ends.
@@ -400,7 +403,7 @@ impl Shared {
         let from = stream.remote_addr();
         let handshake = async {
             let socket = self.access.secure(stream).await.ok()?;
-            let (cluster, accepts_old) = (self.cluster.as_str(), self.accepts_old_clients());
+            let (cluster, accepts_old) = (self.cluster.as_str(), || self.accepts_old_clients());
             server_handshake(socket, cluster, &self.access, accepts_old, take)
                 .await
                 .ok()?

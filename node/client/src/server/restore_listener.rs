@@ -295,9 +295,10 @@ async fn run_handshake(
             }
         };
         // The backup begins a new cluster, so a client of release 0.1.3 is refused.
-        let admitted = server_handshake(socket, cluster.as_str(), access, false, only_group_zero)
-            .await
-            .ok()??;
+        let admitted =
+            server_handshake(socket, cluster.as_str(), access, || false, only_group_zero)
+                .await
+                .ok()??;
         Some((admitted.permission, admitted.socket))
     };
     let (permission, socket) = timeout(IO_TIMEOUT, handshake).await.ok()??;

@@ -57,7 +57,7 @@ impl WaitingListener {
                         socket,
                         cluster,
                         access,
-                        !access.refuses_old_clients,
+                        || !access.refuses_old_clients,
                         refusal,
                     )
                     .await

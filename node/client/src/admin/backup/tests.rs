@@ -42,7 +42,7 @@ async fn accept_admin(member: &TcpListener) -> Socket<ByteStream> {
     let (stream, _) = member.accept().await.unwrap();
     enable_keepalive(&stream);
     let socket = Socket::Plain(ByteStream::new(stream));
-    server_handshake(socket, "trees", &operators(), false, |_| Ok(()))
+    server_handshake(socket, "trees", &operators(), || false, |_| Ok(()))
         .await
         .unwrap()
         .unwrap()

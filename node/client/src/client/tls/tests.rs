@@ -53,7 +53,7 @@ async fn handshake_at(
             .secure(ByteStream::new(listener.accept().await.unwrap().0))
             .await
             .ok()?;
-        let admitted = server_handshake(socket, "orchard", access, false, |_| Ok(()))
+        let admitted = server_handshake(socket, "orchard", access, || false, |_| Ok(()))
             .await
             .ok()??;
         Some(admitted.permission)

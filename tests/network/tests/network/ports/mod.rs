@@ -304,6 +304,22 @@ fn port_alone_without_credential_serves_only_loopback() {
 }
 
 #[test]
+fn port_alone_with_password_in_clear_serves_only_loopback() {
+    let Some(network) = network(HOSTS) else {
+        return;
+    };
+    let program = Program {
+        arguments: "serve --engine raft --id 1 --data {data} --peer 1=127.0.0.1:{peer} --listen {redis}",
+        ..KV
+    };
+    let mut deployment = Deployment::new(&network, &program);
+    let password = credential("redis.secret");
+    deployment.start("--requirepass-file redis.secret");
+    deployment.wait_until_served(SERVER, "redis", Protocol::Redis, Some(&password));
+    assert!(!deployment.serves(FRIEND, "redis", Protocol::Redis, Some(&password)));
+}
+
+#[test]
 fn feed_of_sqlite_example_opens_only_with_insecure() {
     let Some(network) = network(HOSTS) else {
         return;
