@@ -8,7 +8,7 @@ pub use quorate_node::internal::{
     RecoveryInternals, ServiceSignature, UpgradeInternals, WallTimes, approximate, byte_size,
     caught, is_internal_command, named_nodes,
 };
-pub use quorate_text::{program_name, set_program_name};
+pub use quorate_text::{program_name, set_program_name, shell_word};
 
 pub use crate::by_feature::{Features, SelectEngine};
 pub use crate::compiled::COMPILED_ENGINES;
@@ -16,8 +16,9 @@ pub use crate::compiled::COMPILED_ENGINES;
 pub use crate::offline::{
     destination::Destination,
     front_end::{
-        acceptance_flags, check_directory_cluster, check_initial_member, check_new_name,
-        check_survivor_cluster, commands_of_others, member_list, nothing_done, path_word,
+        acceptance_flags, check_cluster_name, check_directory_cluster, check_initial_member,
+        check_new_name, check_survivor_cluster, commands_of_others, member_list, nothing_done,
+        path_word,
     },
     group_destination::GroupDestination,
     replay::StoredEntries,
@@ -25,4 +26,4 @@ pub use crate::offline::{
     source::RestoreSource,
 };
 #[cfg(feature = "file")]
-pub use quorate_storage_file::internal::{LOG_LOCATION, RestoreMark, shell_word};
+pub use quorate_storage_file::internal::{LOG_LOCATION, RestoreMark};

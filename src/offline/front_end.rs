@@ -7,7 +7,7 @@ use std::path::Path;
 
 use quorate_consensus_api::NodeId;
 use quorate_consensus_api::internal::Explanation;
-use quorate_storage_file::internal::shell_word;
+use quorate_text::{printable, shell_word};
 
 use crate::offline::new_member::NewMember;
 use crate::offline::survivor::Survivor;
@@ -51,10 +51,20 @@ pub fn check_initial_member(member: &NewMember, id_flag: &str) -> Result<(), Exp
     Err(Explanation::new(cause).with_remedy(format!("choose one of them with {id_flag}")))
 }
 
-/// Checks that `--new-cluster`, the cluster of `member`, differs from the name `old`.
+/// Checks the name of a new cluster. An existing cluster may have any name.
+pub fn check_cluster_name(name: &str) -> Result<(), Explanation> {
+    let shown = printable(name);
+    if shown == name {
+        return Ok(());
+    }
+    let cause = format!("the name of the new cluster, \"{shown}\", has a control character");
+    Err(Explanation::new(cause).with_remedy("choose a name without it"))
+}
+
+/// Checks that `--new-cluster`, the cluster of `member`, is valid and differs from the name `old`.
 pub fn check_new_name(member: &NewMember, old: &str) -> Result<(), Explanation> {
     if member.cluster.name != old {
-        return Ok(());
+        return check_cluster_name(&member.cluster.name);
     }
     let cause = format!("--new-cluster needs another name than {old}, the name of the old cluster");
     Err(Explanation::new(cause)

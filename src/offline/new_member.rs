@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use quorate_consensus_api::NodeId;
 use quorate_node::{EngineKind, NewCluster};
-use quorate_text::program_name;
+use quorate_text::{printable, program_name};
 
 /// An initial member of a new cluster, and the directory for its log.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -85,7 +85,7 @@ impl NewMember {
              If the members' TLS certificates name the cluster, first issue certificates for the new name, \
              such as node-{}.{}.quorate. An archive needs a new directory.\n{}",
             self.node,
-            self.cluster.name,
+            printable(&self.cluster.name),
             steps_with_discovery()
         )
     }

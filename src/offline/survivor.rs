@@ -10,6 +10,7 @@ use quorate_node::internal::{
 };
 use quorate_node::{EngineKind, UnsafeRecovery};
 use quorate_storage_file::StoppedLog;
+use quorate_text::printable_path;
 
 use crate::offline::database::DatabaseCopy;
 use crate::offline::destination::Destination;
@@ -278,7 +279,7 @@ impl fmt::Display for Survivor {
                 f,
                 "{} is a copy: the member may have written more after it was made. Recover from the original if there is one, and start \
                  no member on the copy.",
-                self.directory.display()
+                printable_path(&self.directory)
             )?;
         }
         self.log.fmt(f)

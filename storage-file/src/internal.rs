@@ -1,6 +1,6 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
-pub use crate::format::stop_file::{recover_command, shell_word};
+pub use crate::format::stop_file::recover_command;
 pub use crate::location::LOG_LOCATION;
 pub use crate::replacement::{LogReplacement, is_log_file};
 pub use crate::restore_mark::RestoreMark;

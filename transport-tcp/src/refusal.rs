@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use quorate_consensus_api::{ClusterName, NodeId, PeerRefusalKind};
+use quorate_net::printable;
 use thiserror::Error;
 
 use crate::caller::Caller;
@@ -189,11 +190,5 @@ pub(crate) fn decode_refusal(bytes: &[u8]) -> Result<(u8, String), FrameError> {
     let (&code, text) = bytes
         .split_first()
         .ok_or(FrameError::Malformed { what: "refusal" })?;
-    Ok((
-        code,
-        String::from_utf8_lossy(text)
-            .chars()
-            .filter(|c| !c.is_control())
-            .collect(),
-    ))
+    Ok((code, printable(&String::from_utf8_lossy(text))))
 }

@@ -16,7 +16,7 @@ use crate::backup::spinner;
 use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
-use crate::text::{printable, table};
+use crate::text::{printable, printable_path, table};
 use crate::{archiver, exit_code};
 
 /// The options of `archive`.
@@ -122,7 +122,7 @@ fn survey(directory: &Path, reads_all: bool, options: &Options) -> Result<bool, 
         });
         print(&format!("{json}\n"))?;
     } else {
-        let name = printable(&directory.display().to_string());
+        let name = printable_path(directory);
         let cluster = printable(cluster);
         let head = format!("{name}: archive of cluster {cluster}, with cluster ID {id}");
         print(&format!("{head}\n\n{}", survey_text(&survey, reads_all)))?;

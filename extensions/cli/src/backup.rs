@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use quorate::Error;
 use quorate::admin::AdminClient;
 use quorate::backup::BackupInfo;
-use quorate::internal::{path_word, program_name};
+use quorate::internal::{path_word, program_name, shell_word};
 use quorate_durable::internal::{PIECE_BYTES, store_paced};
 use quorate_program::signals::interruption;
 use quorate_program::{Explain, Explanation};
@@ -26,7 +26,7 @@ use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::target;
-use crate::text::{printable, printable_lines};
+use crate::text::{printable, printable_path};
 
 /// Returns whether `file` stands for standard input or standard output.
 pub(crate) fn is_stream(file: &Path) -> bool {
@@ -230,18 +230,20 @@ pub(crate) async fn restore(
             let restored = &nodes[..nodes.len() - remaining.len()];
             let problem = failure
                 .explanation
+                .clone()
                 .with_context(format!("node at {endpoint}"));
             if restored.is_empty() {
                 return Err(Failure {
                     explanation: problem,
-                    may_have_happened: failure.may_have_happened,
+                    ..failure
                 });
             }
             let restored = join_endpoints(restored);
             let retry_command = restore_command(file, &join_endpoints(remaining));
             return Err(Failure::after_change(format!(
-                "{problem}\nThese nodes have restored the backup, and keep it: {restored}. Once the node at {endpoint} waits for a backup again: {retry_command}"
-            )));
+                "These nodes have restored the backup, and keep it: {restored}. Once the node at {endpoint} waits for a backup again: {retry_command}"
+            ))
+            .preceded_by([problem.to_string()]));
         }
         if !options.json {
             print(&format!(
@@ -265,7 +267,7 @@ async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), F
 
 /// Checks that every node waits for a backup, so that no node restores while another cannot.
 /// Retries while new nodes open their ports.
-async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), String> {
+async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), Failure> {
     let bar = spinner("the nodes open their ports");
     let deadline = Instant::now() + STARTUP_TIMEOUT;
     let responses = nodes.iter().map(async |(_, node)| {
@@ -312,7 +314,7 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
     problems.push(
         "The backup was sent to no node. To restore it without a waiting service: --new-cluster NAME --into EMPTY-DIRECTORY".to_owned(),
     );
-    Err(problems.join("\n"))
+    Err(Failure::of_lines(problems))
 }
 
 fn join_endpoints(nodes: &[(&str, AdminClient)]) -> String {
@@ -325,9 +327,10 @@ fn join_endpoints(nodes: &[(&str, AdminClient)]) -> String {
 
 fn restore_command(file: &Path, endpoints: &str) -> String {
     format!(
-        "{} restore {} --endpoint {endpoints}",
+        "{} restore {} --endpoint {}",
         program_name(),
-        path_word(file)
+        path_word(file),
+        shell_word(endpoints)
     )
 }
 
@@ -343,11 +346,7 @@ fn description(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Opt
 
 /// Returns a backup's metadata as lines of text.
 pub(crate) fn text(info: &BackupInfo, file: &Path) -> String {
-    format!(
-        "{}: {}",
-        printable(&file.display().to_string()),
-        printable_lines(&info.to_string())
-    )
+    format!("{}: {info}\n", printable_path(file))
 }
 
 /// Returns a backup's metadata as a JSON object.

@@ -18,6 +18,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::console::print;
+use crate::failure::Failure;
 use crate::options::Options;
 use crate::text::printable;
 
@@ -133,7 +134,7 @@ pub(crate) async fn run(
     client: impl Fn(&[&str]) -> AdminClient,
     settings: &Settings,
     options: &Options,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let (endpoint, node) = choose_node(&client(endpoints)).await?;
     let kinds = match settings.only {
         Some(kind) => vec![kind],
@@ -178,11 +179,11 @@ pub(crate) async fn run(
         ""
     };
     bench.print_text(&format!("\n{note}{}", bench.report.summary()))?;
-    measured.unwrap_or(Ok(()))
+    Ok(measured.unwrap_or(Ok(()))?)
 }
 
 /// Returns the endpoint to measure, and a description of its node.
-async fn choose_node(admin: &AdminClient) -> Result<(String, String), String> {
+async fn choose_node(admin: &AdminClient) -> Result<(String, String), Failure> {
     let mut nodes = Vec::new();
     let mut errors = Vec::new();
     for (endpoint, status) in admin.statuses().await {
@@ -195,7 +196,9 @@ async fn choose_node(admin: &AdminClient) -> Result<(String, String), String> {
         .iter()
         .filter(|(_, status)| status.leader == Some(status.node));
     let leader = leaders.max_by_key(|(_, status)| status.generation);
-    let (endpoint, status) = leader.or(nodes.first()).ok_or_else(|| errors.join("\n"))?;
+    let (endpoint, status) = leader
+        .or(nodes.first())
+        .ok_or_else(|| Failure::of_lines(errors))?;
     Ok((
         (*endpoint).to_owned(),
         format!("Node {} ({})", status.node, status.role.as_str()),
@@ -205,7 +208,7 @@ async fn choose_node(admin: &AdminClient) -> Result<(String, String), String> {
 impl Bench<'_> {
     /// Sends a request of each kind, and explains a failure. A node closes the connection at a call
     /// that is too large.
-    async fn check(&self) -> Result<(), String> {
+    async fn check(&self) -> Result<(), Failure> {
         let connection = &self.connections[..1];
         let read = probe(Kind::Reads, connection, &Bytes::new()).await;
         read.map_err(|error| probe_failure(Kind::Reads, error))?;
@@ -217,7 +220,8 @@ impl Bench<'_> {
         probe(Kind::Writes, connection, &self.padding).await.map_err(|error| {
             let failure = probe_failure(Kind::Writes, error);
             let size = self.settings.size;
-            format!("{failure}\nan empty write succeeds, so {size} bytes may exceed the node's `command_bytes_max`; lower --size")
+            let advice = format!("an empty write succeeds, so {size} bytes may exceed the node's `command_bytes_max`; lower --size");
+            Failure::of_lines(vec![failure, advice])
         })
     }
 
@@ -276,12 +280,7 @@ impl Bench<'_> {
         if self.is_json {
             return Ok(());
         }
-        print(
-            &text
-                .lines()
-                .map(|line| printable(line) + "\n")
-                .collect::<String>(),
-        )
+        print(text)
     }
 
     fn to_json(&self, endpoint: &str, is_complete: bool) -> serde_json::Value {

@@ -87,9 +87,7 @@ pub(crate) async fn execute(
             } else {
                 let promoted = with_catch_up_progress(admin, *id, admin.promote(*id)).await;
                 if let Err(error) = promoted {
-                    return Err(Failure::after_change(
-                        not_promoted(admin, *id, &error, options).await,
-                    ));
+                    return Err(not_promoted(admin, *id, &error, options).await);
                 }
                 format!("Node {id} is a voter.")
             }
@@ -157,7 +155,12 @@ pub(crate) async fn execute(
 }
 
 /// Explains that `add` has added a learner, but has not promoted the learner.
-async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &Options) -> String {
+async fn not_promoted(
+    admin: &AdminClient,
+    id: NodeId,
+    error: &Error,
+    options: &Options,
+) -> Failure {
     let vote = if error.may_have_happened() {
         "may have"
     } else {
@@ -168,17 +171,17 @@ async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &
         .health()
         .await
         .map_or_default(|health| health.problems);
-    let causes: Vec<String> = problems
+    let causes = problems
         .iter()
         .filter(|problem| problem.node == Some(id))
-        .map(|problem| format!("{problem}\n"))
-        .collect();
-    let causes = causes.concat();
+        .map(ToString::to_string);
     let program = options.program();
-    format!(
-        "node {id} is a learner, and {vote} no vote: {cause}\n{causes}Once that is fixed, run `{program} promote {id}`. If the \
+    Failure::after_change(format!(
+        "Once that is fixed, run `{program} promote {id}`. If the \
          address is wrong, repeat the command with the node's member port. To undo the addition, run `{program} remove {id}`."
-    )
+    ))
+    .preceded_by(causes)
+    .preceded_by([format!("node {id} is a learner, and {vote} no vote: {cause}")])
 }
 
 /// Returns the leader, after a read that only the current leader can serve.

@@ -17,7 +17,7 @@ use crate::failure::Failure;
 
 use crate::options::Options;
 use crate::restore;
-use crate::text::printable_lines;
+use crate::text::{printable, printable_path};
 
 /// The options of `change-engine`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -49,6 +49,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     }
     let changed = change_member_engine(&log, &settings.copies, settings.engine).await;
     let change = changed.map_err(|error| Failure {
+        earlier_lines: Vec::new(),
         explanation: error.explain(),
         may_have_happened: LogReplacement::is_interrupted(&log),
     })?;
@@ -66,7 +67,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         });
         format!("{json}\n")
     } else {
-        printable_lines(&done_text(&change, settings.engine))
+        done_text(&change, settings.engine) + "\n"
     };
     print(&text).map_err(Failure::after_change)
 }
@@ -79,6 +80,7 @@ fn done_text(change: &EngineChange, engine: EngineKind) -> String {
         fingerprint,
         ..
     } = change;
+    let cluster = printable(cluster);
     let engine = engine.name;
     let members: Vec<_> = change.members.members().collect();
     format!(
@@ -88,6 +90,6 @@ fn done_text(change: &EngineChange, engine: EngineKind) -> String {
          2. Configure the engine {engine}, also for future members, and start the members. The cluster serves once all voters have started.\n\
          3. Then delete the copies, and the old log in {}.",
         member_list(&members),
-        change.old_log.display()
+        printable_path(&change.old_log)
     )
 }

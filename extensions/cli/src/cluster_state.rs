@@ -14,6 +14,7 @@ use quorate::{Error, NodeId, Status};
 use quorate_program::{Explain, Explanation};
 use tokio::time::timeout;
 
+use crate::failure::Failure;
 use crate::failure::with_connection_remedy;
 use crate::options::Options;
 use crate::partition_probe::serves_partitions;
@@ -185,13 +186,15 @@ impl ClusterState {
     }
 
     /// Explains why no endpoint has responded.
-    pub(crate) fn failure(&self) -> Explanation {
+    pub(crate) fn failure(&self) -> Failure {
         let errors: Vec<&Error> = self
             .endpoints
             .iter()
             .filter_map(|(_, state)| state.as_ref().err())
             .collect();
-        with_connection_remedy(Explanation::new(self.errors().join("\n")), &errors)
+        let mut failure = Failure::of_lines(self.errors());
+        failure.explanation = with_connection_remedy(failure.explanation, &errors);
+        failure
     }
 
     /// Returns a line for each endpoint that did not respond.

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::cluster_state::{ClusterState, without_outcome};
 use crate::console::print;
+use crate::failure::Failure;
 use crate::options::{Options, node_id};
 use crate::text::{number, printable};
 
@@ -182,7 +183,7 @@ pub(crate) async fn run(
     credentials: &ClientCredentials,
     settings: &Settings,
     options: &Options,
-) -> Result<bool, String> {
+) -> Result<bool, Failure> {
     let cluster = ClusterState::collect(endpoints, options, credentials).await;
     let connect = |endpoints: &[&str]| options.admin(endpoints, credentials);
     let SelectedGroups {
@@ -192,7 +193,7 @@ pub(crate) async fn run(
     let names_groups = options.group.is_some() || groups.len() > 1;
     if let Some(node) = settings.trust {
         trust(node, &groups, connect, options.json).await?;
-        return listing_error.map_or(Ok(true), Err);
+        return listing_error.map_or(Ok(true), |error| Err(error.into()));
     }
     let mut has_diverged = false;
     let mut is_complete = true;
@@ -228,10 +229,10 @@ pub(crate) async fn run(
         return Ok(false);
     }
     if !is_complete {
-        return Err("the comparison is incomplete".to_owned());
+        return Err("the comparison is incomplete".to_owned().into());
     }
     if let Some(error) = listing_error {
-        return Err(error);
+        return Err(error.into());
     }
     Ok(true)
 }
@@ -242,7 +243,7 @@ async fn trust(
     groups: &BTreeMap<GroupId, BTreeMap<NodeId, String>>,
     connect: impl Fn(&[&str]) -> AdminClient,
     is_json: bool,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let mut errors = Vec::new();
     let mut has_repaired = false;
     for (group, addresses) in groups {
@@ -283,7 +284,7 @@ async fn trust(
     if errors.is_empty() {
         Ok(())
     } else {
-        Err(errors.join("\n"))
+        Err(Failure::of_lines(errors))
     }
 }
 
@@ -301,7 +302,7 @@ pub(crate) async fn select_groups(
     endpoints: &[&str],
     credentials: &ClientCredentials,
     options: &Options,
-) -> Result<SelectedGroups, String> {
+) -> Result<SelectedGroups, Failure> {
     cluster.check_examinable(options)?;
     let mut addresses = cluster.addresses();
     if options.group.is_some_and(|group| group != 0) {
@@ -315,7 +316,7 @@ pub(crate) async fn select_groups(
         }
     }
     if addresses.is_empty() {
-        return Err(cluster.errors().join("\n"));
+        return Err(Failure::of_lines(cluster.errors()));
     }
     let connect = |endpoints: &[&str]| options.admin(endpoints, credentials);
     Ok(match options.group {

@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use crate::options::Options;
+use crate::text::printable;
 
 /// Prints to standard output. On a broken pipe, as with `head`, exits with code 0 and no message.
 pub(crate) fn print(text: &str) -> Result<(), String> {
@@ -31,7 +32,7 @@ pub(crate) fn confirm(warning: Option<&str>, options: &Options) -> Result<(), St
             "{warning} Nothing was changed; add --yes to do it."
         ));
     }
-    eprint!("{warning} Continue? [y/N] ");
+    eprint!("{} Continue? [y/N] ", printable(warning));
     let _ = io::stderr().flush();
     let mut answer = String::new();
     io::stdin()

@@ -5,12 +5,12 @@ use quorate::internal::program_name;
 use quorate_program::{Explain, Explanation, print_error};
 use serde_json::json;
 
-use crate::text::printable;
-
 /// The error of a command.
 #[derive(Debug)]
 pub struct Failure {
-    /// The message. Its cause may have several lines, such as one for each endpoint.
+    /// The lines before the message, such as a line for each endpoint.
+    pub earlier_lines: Vec<String>,
+    /// The message.
     pub explanation: Explanation,
     /// Whether the change may have been applied, wholly or in part. If false, nothing has changed.
     pub may_have_happened: bool,
@@ -20,14 +20,27 @@ impl Failure {
     /// Creates a failure that occurred after all or part of a change was applied.
     pub(crate) fn after_change(error: impl Into<Explanation>) -> Self {
         Self {
+            earlier_lines: Vec::new(),
             explanation: error.into(),
             may_have_happened: true,
         }
     }
 
+    /// Creates a failure of several lines that occurred before any change.
+    pub(crate) fn of_lines(mut lines: Vec<String>) -> Self {
+        Self::from(lines.pop().unwrap_or_default()).preceded_by(lines)
+    }
+
+    /// Puts `lines` in front of all other lines.
+    pub(crate) fn preceded_by(mut self, lines: impl IntoIterator<Item = String>) -> Self {
+        self.earlier_lines.splice(..0, lines);
+        self
+    }
+
     /// Converts the error of a change request.
     pub(crate) fn of_change(error: Error) -> Self {
         Self {
+            earlier_lines: Vec::new(),
             explanation: explain(&error),
             may_have_happened: error.may_have_happened(),
         }
@@ -36,21 +49,19 @@ impl Failure {
     /// Prints the failure to standard error, as a single line of JSON or as text.
     pub fn report(&self, is_json: bool) {
         if is_json {
-            let text = self.explanation.to_string();
+            let text = [&self.earlier_lines[..], &[self.explanation.to_string()]]
+                .concat()
+                .join("\n");
             eprintln!(
                 "{}",
                 json!({ "error": text, "may_have_happened": self.may_have_happened })
             );
             return;
         }
-        // The outcome and the remedy follow the last line of the cause.
-        let mut lines: Vec<String> = self.explanation.cause.lines().map(printable).collect();
-        let mut last = self.explanation.clone();
-        last.cause = lines.pop().unwrap_or_default();
-        for line in lines {
-            print_error(program_name(), &Explanation::from(line));
+        for line in &self.earlier_lines {
+            print_error(program_name(), &Explanation::new(line));
         }
-        print_error(program_name(), &last);
+        print_error(program_name(), &self.explanation);
     }
 }
 
@@ -78,6 +89,7 @@ pub(crate) fn with_connection_remedy(explanation: Explanation, errors: &[&Error]
 impl From<Explanation> for Failure {
     fn from(explanation: Explanation) -> Self {
         Self {
+            earlier_lines: Vec::new(),
             explanation,
             may_have_happened: false,
         }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster_state::endpoint_error;
 use crate::console::print;
+use crate::failure::Failure;
 use crate::options::Options;
 use crate::text::{number, printable, table};
 
@@ -16,7 +17,7 @@ use crate::text::{number, printable, table};
 type HostGroups<'a> = (&'a str, Result<Vec<GroupStatus>, Error>);
 
 /// Prints the groups. Fails if no host responded.
-pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), String> {
+pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), Failure> {
     let errors = hosts
         .iter()
         .filter_map(|(endpoint, list)| Some(endpoint_error(endpoint, list.as_ref().err()?)));
@@ -28,7 +29,7 @@ pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), St
         ))?;
     }
     if errors.len() == hosts.len() {
-        return Err(errors.join("\n"));
+        return Err(Failure::of_lines(errors));
     }
     if options.json {
         return Ok(());
@@ -40,7 +41,7 @@ pub(crate) fn show(hosts: &[HostGroups<'_>], options: &Options) -> Result<(), St
     for line in &errors {
         text.extend([printable(line).as_str(), "\n"]);
     }
-    print(&text)
+    Ok(print(&text)?)
 }
 
 /// Returns the replica's role, or "stopped" or "not served".

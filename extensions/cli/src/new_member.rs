@@ -14,7 +14,7 @@ use quorate_program::Explanation;
 use serde_json::{Value, json};
 
 use crate::options::{Options, ServiceKind, node_id};
-use crate::text::printable_lines;
+use crate::text::{printable, printable_path};
 
 /// The new cluster, and the member of it whose directory is created.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -101,19 +101,19 @@ pub(crate) fn done_text(
     others: &str,
     options: &Options,
 ) -> String {
-    let name = &member.cluster.name;
-    let directory = member.directory.display();
+    let name = printable(&member.cluster.name);
+    let directory = printable_path(&member.directory);
     let (start, join) = match options.service {
         Some(service) => serve_commands(member, engine, service),
         None => settings_to_give(member, engine, state),
     };
-    printable_lines(&format!(
+    format!(
         "Done: {directory} holds the log of node {} of cluster {name}, with every entry up to {last}.{others}\n{}\n\
-         `{} status` must then show a log up to an entry of at least 16 digits. If it shows less, the service has opened another directory.",
+         `{} status` must then show a log up to an entry of at least 16 digits. If it shows less, the service has opened another directory.\n",
         member.node,
         member.next_steps(engine, &start, &join),
         program_name()
-    ))
+    )
 }
 
 /// Returns how to start `member`, and how to start a further member, for an unknown service.
@@ -122,15 +122,16 @@ fn settings_to_give(
     engine: EngineKind,
     state: Option<&Path>,
 ) -> (String, String) {
-    let name = &member.cluster.name;
-    let state = state.map_or_default(|state| format!(", the state directory {}", state.display()));
+    let name = printable(&member.cluster.name);
+    let state =
+        state.map_or_default(|state| format!(", the state directory {}", printable_path(state)));
     let start = format!(
         "give the service the cluster name {name}, the node ID {}, the initial members {}, the engine {}{state} and the log directory \
          {}.",
         member.node,
         member_list(&member.cluster.members),
         engine.name,
-        member.directory.display()
+        printable_path(&member.directory)
     );
     let join = format!(
         "give the service the cluster name {name}, the engine {} and the new address of node {}, and let it join.",

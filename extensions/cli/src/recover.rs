@@ -8,7 +8,7 @@ use clap::Args;
 use quorate::host::GroupId;
 use quorate::internal::{
     Destination, RecoveryInternals, acceptance_flags, check_survivor_cluster, commands_of_others,
-    member_list, nothing_done, path_word, program_name,
+    member_list, nothing_done, path_word, program_name, shell_word,
 };
 use quorate::offline::{DatabaseCopy, Loss, NewMember, OfflineError, Survivor, Until};
 use quorate::storage::StorageError;
@@ -22,7 +22,6 @@ use crate::console::print;
 use crate::failure::Failure;
 use crate::new_member::{self, NewMemberOptions};
 use crate::options::Options;
-use crate::text::printable_lines;
 use crate::until::{self, ReplacedGroup, WithProgress};
 
 /// The subdirectory for a state on disk, in a data directory whose log is in a subdirectory too.
@@ -65,7 +64,7 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         return recover_until(survivor, destination, settings, options).await;
     }
     let json = describe(&survivor);
-    let description = printable_lines(&survivor.to_string());
+    let description = format!("{survivor}\n");
     let (Some(destination), Some(into), Some(accepted)) =
         (destination, &settings.new.into, &settings.accept_loss_of)
     else {
@@ -131,7 +130,7 @@ async fn recover_until(
         }
         let remedy = etcd_remedy(settings, Some(&loss));
         let remedy = remedy.unwrap_or_else(|| complete_command(&survivor, &loss, settings));
-        return print_nothing_done(&printable_lines(&description), &remedy, json, options);
+        return print_nothing_done(&description, &remedy, json, options);
     };
     survivor
         .check_acceptance(accepted)
@@ -245,9 +244,7 @@ fn stop_advice(survivor: &Survivor, settings: &Settings) -> String {
         return String::new();
     };
     let command = recover_command(&settings.directory, survivor.group(), stop.position);
-    printable_lines(&format!(
-        "To go back to the state before the command at which it has stopped: {command}"
-    ))
+    format!("To go back to the state before the command at which it has stopped: {command}\n")
 }
 
 /// Returns the command that accepts `loss`. Scripts read the store ID from its last word.
@@ -273,7 +270,7 @@ fn print_nothing_done(
     Ok(print(&if options.json {
         format!("{}\n", options.json_in_group(json))
     } else {
-        description.to_owned() + &printable_lines(&nothing_done(remedy))
+        format!("{description}{}\n", nothing_done(remedy))
     })?)
 }
 
@@ -331,7 +328,7 @@ impl Settings {
             ),
             _ => String::new(),
         };
-        let command = command + &state + " --accept-loss-of " + accepted.trim();
+        let command = command + &state + " --accept-loss-of " + &shell_word(accepted.trim());
         commands_of_others(member, &command, into, "--id")
     }
 

@@ -133,7 +133,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
                 print(CLEAR)?;
             }
             if let Err(problem) = status::show(&cluster, options) {
-                Failure::from(problem).report(options.json);
+                problem.report(options.json);
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         },

@@ -15,6 +15,7 @@ use quorate_status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
 use crate::cluster_state::{ClusterState, NodeState};
 use crate::console::print;
+use crate::failure::Failure;
 use crate::options::Options;
 use crate::text::{lag, number, printable, table};
 use crate::upgrade;
@@ -26,7 +27,7 @@ const ZONE_COLUMN: usize = 3;
 
 /// Prints the status of the cluster. Returns whether there are no problems and all endpoints
 /// responded. Fails if no node is ready.
-pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, Explanation> {
+pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, Failure> {
     if options.json {
         print(&format!("{}\n", to_json(cluster, options)))?;
     }

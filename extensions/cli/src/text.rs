@@ -1,11 +1,6 @@
 //! Text formatting for a terminal.
 
-pub(crate) use quorate_program::printable;
-
-/// Escapes the control characters in each line of `text`, and ends each line with a line feed.
-pub(crate) fn printable_lines(text: &str) -> String {
-    text.lines().map(|line| printable(line) + "\n").collect()
-}
+pub(crate) use quorate_program::{printable, printable_path};
 
 /// Formats a number with commas as thousands separators.
 pub(crate) fn number(number: u64) -> String {

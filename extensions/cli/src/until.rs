@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
-use crate::text::printable_lines;
+use crate::text::printable_path;
 
 /// The help of `--until`.
 pub(crate) const HELP: &str = "Stop before a position such as 17.2, a time such as 2027-01-02T08:58:44Z, or an age such as \"5m ago\"";
@@ -49,23 +49,23 @@ impl ReplacedGroup<'_> {
         let kept = self.old_log.map_or_else(String::new, |old_log| {
             format!(
                 " The old log is in {}; delete it once the group serves.",
-                shown(old_log)
+                printable_path(old_log)
             )
         });
-        let text = printable_lines(&format!(
+        let text = format!(
             "Done: {} holds a new log of group {}, with the state before position {}.{kept}\n\
              Next steps:\n\
              1. Start the host as usual. Give a state on disk {}.\n\
-             2. Do the same on the other hosts of the members {}, from the same source. The group serves once all have started.",
-            shown(self.host),
+             2. Do the same on the other hosts of the members {}, from the same source. The group serves once all have started.\n",
+            printable_path(self.host),
             self.group,
             loss.from,
             self.state.map_or_else(
                 || "of this group an empty directory".to_owned(),
-                |state| format!("the directory {}", shown(state))
+                |state| format!("the directory {}", printable_path(state))
             ),
             member_list(self.members),
-        ));
+        );
         let new = json!({
             "initial_members": self.members.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "log_directory": shown(self.host),
@@ -79,7 +79,7 @@ impl ReplacedGroup<'_> {
 /// Prints the description of a source and of the loss, unless the output is JSON.
 pub(crate) fn print_description(description: &str, options: &Options) -> Result<(), Failure> {
     if !options.json {
-        print(&printable_lines(description))?;
+        print(&format!("{}\n", description.trim_end()))?;
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ pub(crate) async fn run(
     if errors.is_empty() {
         Ok(())
     } else {
-        Err(errors.join("\n").into())
+        Err(Failure::of_lines(errors))
     }
 }
 
@@ -160,7 +160,7 @@ async fn finalize(
     }
     if !errors.is_empty() {
         errors.push("nothing was changed".to_owned());
-        return Err(errors.join("\n").into());
+        return Err(Failure::of_lines(errors));
     }
     let warning = match pending[..] {
         [] => return Ok(show(groups, options)?),
@@ -178,15 +178,10 @@ async fn finalize(
         let prefix = &group.prefix;
         let finalized = connect(address, group.id).finalize_upgrade(version).await;
         finalized.map_err(|error| {
-            let Failure {
-                mut explanation,
-                may_have_happened,
-            } = Failure::of_change(error);
-            explanation.cause.insert_str(0, prefix);
-            Failure {
-                explanation,
-                may_have_happened: may_have_happened || done > 0,
-            }
+            let mut failure = Failure::of_change(error);
+            failure.explanation.cause.insert_str(0, prefix);
+            failure.may_have_happened |= done > 0;
+            failure
         })?;
         let line = if options.json {
             json!({ "group": group.id.0, "agreed_version": version }).to_string()

@@ -1,5 +1,6 @@
 //! The command `wait`: blocks until a node can be stopped, or until the cluster has no problems.
 
+use std::iter;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 
 use crate::cluster_state::ClusterState;
 use crate::console::print;
+use crate::failure::Failure;
 use crate::options::{Options, node_id};
 #[cfg(feature = "standalone")]
 use crate::partitions::Readiness;
@@ -40,7 +42,7 @@ pub(crate) async fn run(
     credentials: &ClientCredentials,
     settings: &Settings,
     options: &Options,
-) -> Result<(), Explanation> {
+) -> Result<(), Failure> {
     let start = Instant::now();
     let mut shown = None;
     #[cfg(feature = "standalone")]
@@ -60,13 +62,14 @@ pub(crate) async fn run(
         };
         let Some(obstacle) = obstacle else { break };
         let problems = cluster.health.iter().flat_map(|health| &health.problems);
-        let reason = describe_problems(&cluster)
-            .iter()
-            .fold(obstacle, |reason, problem| {
-                format!("{reason}\n  {}", printable(problem))
-            });
+        let lines = |prefix: &str| -> Vec<String> {
+            let problems = describe_problems(&cluster).into_iter();
+            iter::once(format!("{prefix}: {obstacle}"))
+                .chain(problems.map(|problem| format!("  {problem}")))
+                .collect()
+        };
         if start.elapsed() >= settings.timeout {
-            return Err(format!("timed out: {reason}").into());
+            return Err(Failure::of_lines(lines("timed out")));
         }
         let kinds = Some(
             problems
@@ -74,7 +77,9 @@ pub(crate) async fn run(
                 .collect::<Vec<_>>(),
         );
         if !options.json && shown != kinds {
-            eprintln!("Waiting: {reason}");
+            for line in lines("Waiting") {
+                eprintln!("{}", printable(&line));
+            }
             shown = kinds;
         }
         sleep(CHECK_INTERVAL).await;
@@ -95,12 +100,12 @@ pub(crate) async fn run(
 /// error.
 fn obstacle(cluster: &ClusterState, node: Option<NodeId>) -> Result<Option<String>, Explanation> {
     let (Some(health), Some(readiness)) = (&cluster.health, cluster.readiness()) else {
-        return Ok(Some(printable(&cluster.errors().join("; "))));
+        return Ok(Some(cluster.errors().join("; ")));
     };
     if let Err(cause) = readiness {
         // The cause may include a remedy for a single group, which does not apply to partitions.
         return Ok(Some(if cluster.is_partitioned == Some(false) {
-            format!("the cluster does not serve: {}", printable(cause))
+            format!("the cluster does not serve: {cause}")
         } else {
             "the cluster does not serve".to_owned()
         }));

@@ -17,6 +17,7 @@ use quorate_etcd::{
     State, snapshot_lacks_majority, snapshot_to_backup, snapshot_to_backup_unverified,
 };
 use quorate_program::{Explanation, LogFormat, Logging};
+use quorate_text::{printable, printable_path};
 
 use crate::flags::{EngineChoice, RestoreFlags, Settings};
 use crate::lifecycle::{DataDirectory, Origin};
@@ -67,8 +68,8 @@ pub async fn restore(
     );
     println!(
         "{} holds the data of {}; start it with the same flags",
-        data.display(),
-        settings.announcement.name
+        printable_path(data),
+        printable(&settings.announcement.name)
     );
     restore.warn(&state.startup_warnings(&settings.server));
     Ok(())
@@ -113,7 +114,7 @@ impl Restore<'_> {
 
     fn warn(&self, warnings: &[String]) {
         for warning in warnings {
-            eprintln!("quorate-etcd: {}", self.snapshot_error(warning));
+            eprintln!("quorate-etcd: {}", printable(&self.snapshot_error(warning)));
         }
     }
 

@@ -9,10 +9,14 @@ use quorate_program::{Explanation, LogFormat, printable, report_error};
 /// The name at the beginning of each line on standard error.
 const PROGRAM: &str = "quorate-kv";
 
-/// Prints a line to standard output.
+/// Prints a single line to standard output, with its control characters escaped.
 pub(crate) fn print(line: impl Display) {
-    let lines: Vec<String> = line.to_string().split('\n').map(printable).collect();
-    let _ = writeln!(stdout(), "{}", lines.join("\n"));
+    print_lines(printable(&line.to_string()));
+}
+
+/// Prints several lines to standard output. The caller has escaped each value in them.
+pub(crate) fn print_lines(lines: impl Display) {
+    let _ = writeln!(stdout(), "{lines}");
 }
 
 /// Logs a warning. A command that has no log prints the warning to standard error.

@@ -11,7 +11,7 @@ use quorate::storage::StoppedLog;
 use quorate_program::Explanation;
 
 /// The subdirectories of a data directory with a state on disk.
-const LOG: &str = "log";
+pub(crate) const LOG: &str = "log";
 const DATABASE: &str = "state";
 
 /// The way to open the state machine `S`, for a member or for a replay.

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use bytes::{Buf, BufMut};
 use quorate_consensus_api::{ChangePosition, GroupId, Index, StopRecord, StoreId};
-use quorate_text::program_name;
+use quorate_text::{program_name, shell_word};
 
 pub(crate) const FILE: &str = "STOPPED";
 const MAGIC: [u8; 8] = *b"QRMSTOP\n";
@@ -70,16 +70,6 @@ pub fn recover_command(directory: &Path, group: Option<GroupId>, until: ChangePo
     let directory = shell_word(&directory.to_string_lossy());
     let program = program_name();
     format!("{program}{group} recover {directory} --until {until}")
-}
-
-/// Quotes `text` for a POSIX shell, if necessary.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = |sign: char| sign.is_alphanumeric() || "/._-+:@,".contains(sign);
-    if text.chars().all(is_plain) {
-        text.to_owned()
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
 
 fn encode(record: &StopRecord, store: StoreId) -> Vec<u8> {

@@ -9,14 +9,13 @@ use clap::Subcommand;
 use quorate_consensus_api::{
     ClusterName, EngineName, Identity, Incarnation, NodeId, StartError, StorageError, StoreId,
 };
-use quorate_text::program_name;
+use quorate_text::{printable, printable_path, program_name, shell_word};
 use serde_json::json;
 
 use super::print;
 use crate::config::{FileLogConfig, RecoveryMode};
 use crate::disk::Folder;
 use crate::error::{DamageKind, DamagedLog, ReadError};
-use crate::format::stop_file::shell_word;
 use crate::format::{copy_guard, identity};
 use crate::log::{FileLog, LOCK};
 use crate::startup::{set_aside, validation};
@@ -145,7 +144,7 @@ fn accept_moved(path: &Path) -> Result<RepairOutcome, StorageError> {
     let name = format!(
         "node {} of cluster {}",
         owner.node,
-        owner.cluster.escape_debug()
+        printable(&owner.cluster)
     );
     match copy_guard::check(directory, owner.store, false) {
         Ok(()) => Ok(RepairOutcome::Unchanged(format!(
@@ -156,7 +155,7 @@ fn accept_moved(path: &Path) -> Result<RepairOutcome, StorageError> {
             Ok(RepairOutcome::Changed(format!(
                 "Done: {} is now the directory of {name}. Start the node as usual.\n\
                  Delete the original and all other copies: a node that starts on any of them can lose acknowledged writes.",
-                path.display()
+                printable_path(path)
             )))
         }
         Err(error) => Err(error),

@@ -1,6 +1,7 @@
 //! Formats the output of `quorate log` as text or JSON.
 
 use quorate_consensus_api::{Entry, GroupId, Op, StorageError};
+use quorate_text::printable;
 use serde_json::json;
 
 use crate::inspect::{BatchSummary, SegmentSummary, Stop, Verdict, entries_in};
@@ -66,7 +67,7 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
     }
     for warning in &found.warnings {
         text.push_str("\nthe next start will report: ");
-        text.push_str(warning);
+        text.push_str(&printable(warning));
     }
     text.extend(found.stops.iter().map(stop_text));
     text
@@ -86,8 +87,8 @@ fn stop_text(stop: &Stop) -> String {
     format!(
         "\n{subject} has stopped at position {}: {}\nif every member stops there, go back to the state before it: {}",
         stop.record.position,
-        quorate_program::printable(&stop.record.cause),
-        quorate_program::printable(&stop.command)
+        printable(&stop.record.cause),
+        printable(&stop.command)
     )
 }
 
@@ -132,7 +133,7 @@ pub(crate) fn unreadable(error: &StorageError, json: bool) -> String {
     if json {
         json!({ "unreadable": error.to_string() }).to_string()
     } else {
-        format!("  stops here: {error}")
+        format!("  stops here: {}", printable(&error.to_string()))
     }
 }
 

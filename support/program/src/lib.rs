@@ -68,4 +68,4 @@ pub use logging::{LogFormat, LogOptions, Logging};
 pub use quorate_consensus_api::internal::{Explain, Explanation};
 pub use quorate_memory::memory_limit_bytes;
 #[doc(inline)]
-pub use quorate_text::printable;
+pub use quorate_text::{printable, printable_path, shell_word};

@@ -2,7 +2,8 @@
 //!
 //! | function | purpose |
 //! |---|---|
-//! | [`printable`] | escapes text that a user or a peer has supplied |
+//! | [`printable`], [`printable_path`] | escapes a value that a user or a peer has supplied |
+//! | [`shell_word`] | quotes a word of a printed command |
 //! | [`program_name`] | returns the program that a remedy tells the operator to run |
 //! | [`are_node_ids_hexadecimal`] | returns the notation of node IDs |
 //!
@@ -24,7 +25,9 @@
 mod node_ids;
 mod printable;
 mod program_name;
+mod shell_word;
 
 pub use node_ids::{are_node_ids_hexadecimal, show_node_ids_in_hexadecimal};
-pub use printable::printable;
+pub use printable::{printable, printable_path};
 pub use program_name::{program_name, set_program_name};
+pub use shell_word::shell_word;

@@ -2,6 +2,7 @@
 //! terminal.
 
 use std::fmt::Write;
+use std::path::Path;
 
 /// Returns `text` with its control characters escaped as in JSON, such as `\n` and `\u001b`. The
 /// result is a single line, and a line of JSON stays valid.
@@ -12,7 +13,7 @@ pub fn printable(text: &str) -> String {
             '\n' => line.push_str("\\n"),
             '\r' => line.push_str("\\r"),
             '\t' => line.push_str("\\t"),
-            _ if sign.is_control() || changes_layout(sign) => {
+            _ if needs_escape(sign) => {
                 let _ = write!(line, "\\u{:04x}", u32::from(sign));
             }
             _ => line.push(sign),
@@ -21,10 +22,15 @@ pub fn printable(text: &str) -> String {
     line
 }
 
-/// Returns whether `sign` is a Unicode line separator, or changes the direction of the following
-/// text.
-const fn changes_layout(sign: char) -> bool {
-    matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Returns `path` as [`printable`] text.
+pub fn printable_path(path: &Path) -> String {
+    printable(&path.to_string_lossy())
+}
+
+/// Returns whether `sign` is a control character or a Unicode line separator, or changes the
+/// direction of the following text.
+pub(crate) fn needs_escape(sign: char) -> bool {
+    sign.is_control() || matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -193,10 +193,10 @@ fn negotiation_is_symmetric() {
 }
 
 #[test]
-fn refusal_text_control_characters_are_removed() {
+fn refusal_text_control_characters_are_escaped() {
     assert_eq!(
         decode_refusal(b"\x02no\r\n\x1b[31m\xff"),
-        Ok((2, "no[31m\u{fffd}".to_owned()))
+        Ok((2, "no\\r\\n\\u001b[31m\u{fffd}".to_owned()))
     );
     assert_eq!(
         decode_refusal(b""),

@@ -16,7 +16,7 @@ use crate::console::print;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::partitions::cluster::Cluster;
-use crate::text::{printable, printable_lines};
+use crate::text::printable_path;
 
 /// Writes a backup to `file`, which appears only once the backup is complete.
 pub(super) async fn write(
@@ -81,9 +81,10 @@ pub(super) async fn restore(
         (None, true) => cluster.admin.abort_restore(&summary).await.map(|()| None),
     };
     let restored = result.map_err(|error| match error {
-        Error::Incomplete { .. } => Failure::after_change(format!(
-            "{error}\nRun the command again, or add --abort to empty the cluster."
-        )),
+        Error::Incomplete { .. } => {
+            let advice = "Run the command again, or add --abort to empty the cluster.";
+            Failure::after_change(advice.to_owned()).preceded_by([error.to_string()])
+        }
         error => error.explain().into(),
     })?;
     if should_abort {
@@ -115,11 +116,7 @@ fn description(summary: &Summary, file: &Path, options: &Options) -> String {
     if options.json {
         return format!("{}\n", json_of(summary, file));
     }
-    format!(
-        "{}: {}",
-        printable(&file.display().to_string()),
-        printable_lines(&summary.to_string())
-    )
+    format!("{}: {summary}\n", printable_path(file))
 }
 
 fn json_of(summary: &Summary, file: &Path) -> Value {

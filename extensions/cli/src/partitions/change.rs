@@ -13,7 +13,7 @@ use crate::backup::with_spinner;
 use crate::console::print;
 use crate::failure::Failure;
 use crate::partitions::cluster::Cluster;
-use crate::text::printable_lines;
+use crate::text::printable;
 
 /// Interval between the maps that `wait` reads.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,7 +96,7 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
     let plan = cluster.admin.plan().await?;
     let is_json = cluster.options.json;
     if !is_json {
-        print(&printable_lines(&format!("{plan:.MOVES_SHOWN_MAX$}")))?;
+        print(&format!("{plan:.MOVES_SHOWN_MAX$}\n"))?;
     }
     let has_moves = !plan.moves().is_empty();
     if should_run && has_moves {
@@ -113,6 +113,7 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
         (false, true, true) => "All moves are complete.\n".to_owned(),
     };
     print(&text).map_err(|text| Failure {
+        earlier_lines: Vec::new(),
         explanation: text.into(),
         may_have_happened: should_run && has_moves,
     })
@@ -138,7 +139,7 @@ pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(),
                 .into());
         }
         if !cluster.options.json && shown != reason {
-            eprint!("Waiting: {}", printable_lines(&reason));
+            eprintln!("Waiting: {}", printable(&reason));
             shown = reason;
         }
         sleep(CHECK_INTERVAL).await;

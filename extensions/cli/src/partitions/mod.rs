@@ -24,6 +24,7 @@ use crate::options::Options;
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self {
+            earlier_lines: Vec::new(),
             explanation: error.explain(),
             may_have_happened: error.may_have_happened(),
         }

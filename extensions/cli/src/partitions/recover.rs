@@ -13,7 +13,7 @@ use crate::backup::with_spinner;
 use crate::console::{confirm, print};
 use crate::failure::Failure;
 use crate::partitions::cluster::Cluster;
-use crate::text::{number, printable, printable_lines, table};
+use crate::text::{number, printable, table};
 
 /// Prints the oldest locks of the cluster's table.
 pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
@@ -83,7 +83,7 @@ pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> 
     print(&if cluster.options.json {
         format!("{}\n", lock_plan_json(&plan))
     } else {
-        printable_lines(&plan.to_string())
+        format!("{plan}\n")
     })?;
     let mut resolvable = plan
         .locks
@@ -136,12 +136,13 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
         format!("{json}\n")
     } else {
         let locks = match &locks {
-            Ok(locks) => locks.as_ref().map_or_default(LockPlan::to_string),
+            Ok(locks) => locks.as_ref().map_or_default(|locks| format!("{locks}\n")),
             Err(error) => format!(
-                "The locks cannot be listed, so transactions may lose some of their writes unnoticed: {error}"
+                "The locks cannot be listed, so transactions may lose some of their writes unnoticed: {}\n",
+                printable(error)
             ),
         };
-        printable_lines(&plan.to_string()) + &printable_lines(&locks)
+        format!("{plan}\n{locks}")
     })?;
     if plan.is_empty() {
         return Ok(());
@@ -161,7 +162,9 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
         Failure {
             explanation,
             may_have_happened: true,
-        } => Failure::after_change(format!("{explanation}\nRun the command again.")),
+            ..
+        } => Failure::after_change("Run the command again.".to_owned())
+            .preceded_by([explanation.to_string()]),
         failure => failure,
     })?;
     cluster.print_done(

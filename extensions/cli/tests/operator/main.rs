@@ -14,6 +14,7 @@ mod json;
 mod listeners;
 mod log;
 mod matrix;
+mod names;
 mod offline;
 mod partitions;
 mod problems;

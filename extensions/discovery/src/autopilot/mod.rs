@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use quorate_consensus_api::NodeId;
 use quorate_consensus_api::health::{Condition, ProblemKind};
-use quorate_text::program_name;
+use quorate_text::{program_name, shell_word};
 
 use crate::datagram::JoinRequest;
 use crate::diagnosis::{OPEN_UDP, list};
@@ -310,9 +310,10 @@ impl Autopilot {
                 "node {node} does not answer at {dialled}, and a machine at {address} claims to be node {node}; discovery follows no moves"
             );
             let remedy = format!(
-                "if that machine has the newest disk of node {node}, run `{} address {node} {address}`, or without a leader restart \
+                "if that machine has the newest disk of node {node}, run `{} address {node} {}`, or without a leader restart \
                  this node once with --follow-moves; if it runs on an older image, stop it and delete its data",
-                program_name()
+                program_name(),
+                shell_word(address)
             );
             Condition::warning(ProblemKind::Discovery, cause, remedy).subject(format!("move of node {node} to {address}"))
         });

@@ -8,6 +8,7 @@ use std::time::Duration;
 use quorate::machine::Index;
 use quorate::offline::Survivor;
 use quorate_net::LogThrottle;
+use quorate_text::shell_word;
 use tokio::time::sleep;
 
 use super::directory::DataDirectory;
@@ -53,8 +54,8 @@ pub(super) async fn learn_origin(
                 if let Some(origin) = origin_in(&roster, settings) {
                     break origin;
                 }
-                let name = quorate::internal::shell_word(&settings.announcement.name);
-                let urls = settings.announcement.peer_urls.join(",");
+                let name = shell_word(&settings.announcement.name);
+                let urls = shell_word(&settings.announcement.peer_urls.join(","));
                 format!(
                     "the cluster has no member at {urls}; run `etcdctl member add {name} --peer-urls={urls}`, or correct \
                      --initial-advertise-peer-urls"

@@ -7,7 +7,7 @@ use quorate::internal::{
     commands_of_others, nothing_done, path_word, shell_word,
 };
 use quorate::offline::{NewMember, Survivor};
-use quorate_program::Explanation;
+use quorate_program::{Explanation, printable, printable_path};
 
 use crate::cli::options::Recovery;
 use crate::cli::restore::next_steps;
@@ -30,7 +30,7 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
         let cause = format!("{directory} belongs to node {node}, not {}", options.id);
         return Err(Explanation::new(cause).with_remedy("correct --id or --data"));
     }
-    console::print(&survivor);
+    console::print_lines(&survivor);
     let (Some((into, destination)), Some(name), Some(accepted)) =
         (destination, &options.new_cluster, &options.accept_loss_of)
     else {
@@ -56,9 +56,10 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
         shell_word(&options.cluster),
         survivor.log().store()
     );
-    console::print(format_args!(
-        "Done: {} is the data directory of node {node} of cluster {name}, and holds every entry up to {}.{}\n{}",
-        into.display(),
+    console::print_lines(format_args!(
+        "Done: {} is the data directory of node {node} of cluster {}, and holds every entry up to {}.{}\n{}",
+        printable_path(into),
+        printable(&member.cluster.name),
         survivor.log().last(),
         commands_of_others(&member, &command, into, "--initial-member"),
         next_steps(&member, survivor.engine())

@@ -11,7 +11,7 @@ use quorate::internal::{
     commands_of_others, path_word, shell_word,
 };
 use quorate::offline::{NewMember, Until, engine_named};
-use quorate_program::{Explanation, node_id};
+use quorate_program::{Explanation, node_id, printable, printable_path};
 use tokio::fs::File;
 
 use crate::console;
@@ -73,7 +73,7 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
     check_initial_member(&member, "--id")?;
     check_new_name(&member, &options.cluster)?;
     let loss = source.loss(options.until, Some(&ServiceSignature::of::<Store>()))?;
-    console::print(&loss);
+    console::print_lines(&loss);
     let restoring = source.restore(
         loss.from.into(),
         destination,
@@ -89,11 +89,11 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
         shell_word(&options.cluster),
         engine.name
     );
-    console::print(format_args!(
+    console::print_lines(format_args!(
         "Done: {} is the data directory of node {} of cluster {}. Number of keys: {keys}.{}\n{}",
-        options.into.display(),
+        printable_path(&options.into),
         member.node,
-        member.cluster.name,
+        printable(&member.cluster.name),
         commands_of_others(&member, &command, &options.into, "--id"),
         next_steps(&member, engine)
     ));

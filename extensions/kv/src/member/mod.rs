@@ -210,7 +210,7 @@ impl RedisPorts {
         };
         format!(
             "{program} --endpoint {}",
-            placement.reachable_address(address)
+            quorate_program::shell_word(&placement.reachable_address(address))
         )
     }
 

@@ -8,7 +8,7 @@ use quorate_tests::wait::eventually_blocking;
 use serde_json::Value;
 
 use crate::files::Files;
-use crate::processes::{KvCluster, MEMBERS};
+use crate::processes::{KvCluster, MEMBERS, create_log};
 use crate::selected;
 
 /// Runs three members until each has logged its role. Writes their logs to files, and returns the
@@ -17,7 +17,12 @@ fn logs_of(files: &Files, configure: impl Fn(u64, &mut Command) -> &mut Command)
     let mut cluster = KvCluster::unstarted(&[]);
     for id in MEMBERS {
         let mut command = cluster.command(id);
-        cluster.launch(id, configure(id, command.env_remove("RUST_LOG")));
+        configure(id, command.env_remove("RUST_LOG"));
+        if command.get_args().any(|word| word == HOSTILE_NAME) {
+            // Only an existing cluster may have this name.
+            create_log(&cluster.data(id), HOSTILE_NAME, id);
+        }
+        cluster.launch(id, &mut command);
     }
     let roles: &[&str] = if selected::capabilities().leader {
         &["became leader", "follows leader"]

@@ -2,9 +2,13 @@
 
 use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use quorate::runtime::{ClusterName, StoreId};
+use quorate::storage::{Identity, LogStorage};
+use quorate::transport::Incarnation;
 use quorate_tests::process::{Process, output_of};
 use quorate_tests::process_cluster::ProcessCluster;
 use quorate_tests::wait::eventually_blocking;
@@ -29,6 +33,19 @@ pub(crate) fn engine_option() -> Vec<&'static str> {
     } else {
         vec!["--engine", name.0]
     }
+}
+
+/// Creates the log of node `id` in `data`, as a release does that accepts any `cluster` name.
+pub(crate) fn create_log(data: &Path, cluster: &str, id: u64) {
+    let identity = Identity {
+        cluster: ClusterName::new(cluster).unwrap(),
+        node: id.into(),
+        engine: selected::name(),
+        store: StoreId::default(),
+        incarnation: Incarnation(1),
+    };
+    let mut log = quorate::FileLog::open(data).unwrap();
+    log.attach(&identity).unwrap();
 }
 
 /// The IDs of the initial members.

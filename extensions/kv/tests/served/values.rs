@@ -2,7 +2,7 @@
 
 use quorate_tests::process::output_of;
 
-use crate::processes::{KvCluster, kv};
+use crate::processes::{KvCluster, create_log, kv};
 
 #[test]
 fn values_with_units_and_windows_line_endings_are_accepted() {
@@ -102,7 +102,9 @@ fn data_of_a_cluster_name_with_whitespace_still_opens() {
         ]);
         command
     };
-    // The quoted form creates the directory that a release creates for the plain form.
+    let refusal = output_of(&mut member("\"kv\\r\"")).unwrap_err();
+    assert!(refusal.contains("has a control character"), "{refusal}");
+    create_log(&cluster.data(1), "kv\r", 1);
     for (name, count) in [("\"kv\\r\"", 1), ("kv\r", 2)] {
         let process = cluster.start_substitute(1, &mut member(name));
         let line = process.first_line();

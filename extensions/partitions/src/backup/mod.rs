@@ -21,6 +21,7 @@ use quorate_consensus_api::LogTime;
 use quorate_consensus_api::internal::{Explain, Explanation};
 use quorate_node::BackupError;
 use quorate_node::internal::{Utc, byte_size};
+use quorate_text::printable;
 use thiserror::Error;
 use tokio::io::AsyncRead;
 
@@ -95,6 +96,8 @@ impl fmt::Display for Summary {
             checksum,
             ..
         } = self;
+        let cluster = printable(cluster);
+        let service = printable(service);
         writeln!(
             f,
             "backup of cluster {cluster}, taken at {}",

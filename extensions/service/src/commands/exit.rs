@@ -40,8 +40,8 @@ impl Exit {
     /// Prints the failure as the commands of `quorate` do.
     pub(super) fn report(self, is_json: bool) -> ExitCode {
         let failure = Failure {
-            explanation: self.explanation,
             may_have_happened: matches!(self.code, Code::OutcomeUnknown | Code::PartlyApplied),
+            ..self.explanation.into()
         };
         failure.report(is_json);
         ExitCode::from(self.code as u8)

@@ -5,6 +5,7 @@
 //! members, and [`BoundMember::start`] starts the node and its listeners.
 
 mod archive;
+mod cluster_name;
 mod common_options;
 mod discovery;
 mod options;

@@ -15,6 +15,7 @@ use quorate_program::Explanation;
 use crate::configs::Configs;
 use crate::credentials::{Credentials, Reloader};
 use crate::engine::DEFAULT_ENGINE;
+use crate::member::cluster_name::check_new_cluster;
 use crate::member::options::MemberOptions;
 use crate::member::peer::unique_peers;
 use crate::member::ports::check_distinct;
@@ -90,6 +91,7 @@ impl MemberSetup {
         let mut peers = Peers::default();
         for setup in &setups {
             setup.configs.check()?;
+            check_new_cluster(&setup.options)?;
             let listener = Tcp::listen("127.0.0.1:0").await.map_err(Explanation::new)?;
             peers.set(setup.listed_id(), listener.local_addr());
             listeners.push(listener);
@@ -112,6 +114,7 @@ impl MemberSetup {
     /// Finds invalid options before anything is written to the data directory.
     async fn check(&self) -> Result<(), Explanation> {
         self.configs.check()?;
+        check_new_cluster(&self.options)?;
         if self.options.archive.as_ref() == Some(&self.options.data) {
             return Err(
                 Explanation::new("--archive and --data name the same directory")

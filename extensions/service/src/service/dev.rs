@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Command, value_parser};
 use quorate::client::Permission;
 use quorate::engine::EngineName;
-use quorate_program::{Explanation, LogOptions, printable};
+use quorate_program::{Explanation, LogOptions, printable_path};
 
 use crate::configs::Configs;
 use crate::credentials::Reloader;
@@ -141,7 +141,7 @@ impl DevOptions {
   curl -d JSON http://{}/v1/commands
   {} (the status page)
 ",
-            printable(&self.data.display().to_string()),
+            printable_path(&self.data),
             address(self.gateway_port, 1),
             self.page_url(1)
         )

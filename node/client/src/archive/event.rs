@@ -110,8 +110,7 @@ impl fmt::Display for ArchiverEvent {
             ),
             Self::Pruned { bases } => write!(f, "pruned old bases with their entries: {bases}"),
             Self::Retrying { cause } | Self::Refused { cause } => {
-                let line = cause.replace('\n', "; ").replace(char::is_control, " ");
-                write!(f, "retrying: {line}")
+                write!(f, "retrying: {}", printable(cause))
             }
         }
     }

@@ -4,6 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use quorate_consensus_api::{NodeId, Time};
+use quorate_text::printable;
 
 use crate::log_field::log_field;
 
@@ -90,7 +91,7 @@ impl Warnings {
     /// Keeps a warning, and logs it unless the rate limit suppresses it.
     pub fn warn(&mut self, node: NodeId, warning: &str) {
         // A warning may quote a name from a user or a peer, which must not start a new log line.
-        let line = || warning.replace(char::is_control, " ");
+        let line = || printable(warning);
         match self.keep(warning) {
             Some(0) => tracing::warn!(node = log_field(node), "{}", line()),
             Some(withheld) => tracing::warn!(node = log_field(node), withheld, "{}", line()),

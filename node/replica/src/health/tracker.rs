@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_consensus_api::{LogTime, NodeId};
+use quorate_text::printable;
 
 use crate::health::Problem;
 use crate::health::problem::ProblemKey;
@@ -42,7 +43,7 @@ impl ProblemTracker {
                     node = log_field(node),
                     kind = logged.kind.name(),
                     "resolved: {}",
-                    single_line(&logged.cause)
+                    printable(&logged.cause)
                 );
             }
             is_current
@@ -53,14 +54,9 @@ impl ProblemTracker {
         {
             let before = self.logged.insert(problem.key(), problem.clone());
             if before.is_none_or(|before| before.severity != problem.severity) {
-                let text = single_line(&problem.to_string());
+                let text = printable(&problem.to_string());
                 tracing::warn!(node = log_field(node), kind = problem.kind.name(), "{text}");
             }
         }
     }
-}
-
-/// Replaces control characters, because a problem may quote a zone or a file name.
-fn single_line(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }

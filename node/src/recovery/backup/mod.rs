@@ -21,6 +21,7 @@ use quorate_consensus_api::{
     ClusterName, GroupId, Index, LogTime, Membership, NodeId, StartError, StorageError,
 };
 use quorate_replica::ClusterVersion;
+use quorate_text::printable;
 use thiserror::Error;
 use tokio::io::AsyncRead;
 
@@ -115,6 +116,9 @@ impl fmt::Display for BackupInfo {
             .map(NodeId::to_string)
             .collect::<Vec<_>>()
             .join(", ");
+        let cluster = printable(cluster.as_str());
+        let engine = printable(engine);
+        let service = printable(service);
         f.write_str("backup of ")?;
         if let Some(group) = self.group.filter(|group| *group != GroupId::ZERO) {
             write!(f, "group {group} of ")?;

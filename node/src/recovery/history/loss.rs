@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_consensus_api::{ChangePosition, Entry, EntryKind, Index, LogTime, SessionOp};
 use quorate_replica::internal::{InternalRequest, RequestHeader, is_agreement};
+use quorate_text::printable;
 
 use crate::recovery::history::reach::Reach;
 use crate::recovery::history::{History, HistoryError, Until, entries_until};
@@ -224,7 +225,7 @@ impl fmt::Display for Loss {
             )?;
         }
         if let Some(error) = &self.unreadable {
-            write!(f, "\n* more may follow: {error}")?;
+            write!(f, "\n* more may follow: {}", printable(&error.to_string()))?;
         }
         if self.committed < self.last_kept() {
             write!(
@@ -238,7 +239,7 @@ impl fmt::Display for Loss {
             write!(f, "\n* position {from} is {recurrence}")?;
         }
         for warning in &self.warnings {
-            write!(f, "\nWarning: {warning}")?;
+            write!(f, "\nWarning: {}", printable(warning))?;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use quorate_consensus_api::{ChangePosition, Failure, StateMachine};
 use quorate_replica::internal::{AnyApplier, Trace, catch_panic};
+use quorate_text::printable;
 
 use crate::recovery::history::{HistoryError, Until};
 use crate::recovery::replay::cursor::PROGRESS_INTERVAL;
@@ -301,7 +302,7 @@ impl<C: Debug, R: Debug> fmt::Display for RehearsalReport<C, R> {
         }
         if let Some(failure) = &self.failure {
             // The message of a panic may quote a client's text.
-            let failure = failure.to_string().replace(char::is_control, " ");
+            let failure = printable(&failure.to_string());
             writeln!(f, "failure: {failure}")?;
         }
         let result = if self.has_passed() {

@@ -22,6 +22,7 @@ use quorate_consensus_api::{
     SnapshotMark, SnapshotReader, StartError, StateMachine, StopRecord, StoreId,
 };
 use quorate_replica::internal::{StoredOrigin, without_stores};
+use quorate_text::printable;
 
 use crate::recovery::history::{History, HistoryError, HistoryInfo};
 use crate::recovery::restore::deferred_replay;
@@ -446,6 +447,7 @@ impl<E, L> UnsafeRecovery<E, L> {
             .map(NodeId::to_string)
             .collect::<Vec<_>>()
             .join(", ");
+        let cluster = printable(cluster.as_str());
         writeln!(
             f,
             "node {node} of cluster {cluster} (engine {}, store {store})",
@@ -475,7 +477,7 @@ impl<E, L> UnsafeRecovery<E, L> {
                 f,
                 "has stopped at position {}: {}",
                 stop.position,
-                stop.cause.replace('\n', "\\n")
+                printable(&stop.cause)
             ),
             None => Ok(()),
         }
@@ -490,6 +492,7 @@ impl<E, L> fmt::Display for UnsafeRecovery<E, L> {
             last,
             ..
         } = self;
+        let cluster = printable(cluster.as_str());
         self.describe(f)?;
         writeln!(f, "If a cluster is bootstrapped from it alone:")?;
         writeln!(
