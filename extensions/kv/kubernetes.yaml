@@ -3,8 +3,9 @@
 # docs/discovery.md shows how to use --seeds in place of --id and --peer.
 #
 # Create the passwords first: that of clients, that of operators, and the secret that the members share.
-#   kubectl create secret generic kv --from-literal=password=$(openssl rand -hex 32) \
-#     --from-literal=adminpass=$(openssl rand -hex 32) --from-literal=members=$(openssl rand -hex 32)
+#   quorate-kv credentials secrets
+#   kubectl create secret generic kv --from-literal=password=$(cat secrets/client.secret) \
+#     --from-literal=adminpass=$(cat secrets/admin.secret) --from-literal=members=$(cat secrets/member.secret)
 
 # The members' addresses: the pod kv-1 is reached as kv-1.kv.
 apiVersion: v1

@@ -3,7 +3,6 @@
 //! A suite adds what is specific to its program: the command line and the client.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -71,9 +70,9 @@ impl ProcessCluster {
         self.directory().join(name)
     }
 
-    /// Writes a file in the directory, and returns its path.
+    /// Writes a private file in the directory, and returns its path.
     pub fn write_file(&self, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
-        fs::write(self.path(name), contents).expect("the directory is writable");
+        crate::files::write_private(self.path(name), contents);
         self.path(name)
     }
 

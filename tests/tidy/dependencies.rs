@@ -106,7 +106,12 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &["quorate-load", "quorate-storage-file", "quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),
-    ("quorate-program", &["quorate-consensus-api"], &[]),
+    // Only the feature `credentials` uses `quorate-durable`.
+    (
+        "quorate-program",
+        &["quorate-consensus-api", "quorate-durable"],
+        &[],
+    ),
     (
         "quorate-status-page",
         &[

@@ -40,7 +40,7 @@ pub(crate) struct Acceptor {
     /// Accepts connections, and runs their handshakes. A refused connection has the result `None`.
     handshakes: AcceptLoop<Option<InboundConnection>>,
     registry: Arc<Registry>,
-    readers: JoinSet<()>,
+    readers: JoinSet<Option<()>>,
     /// The reader of each peer and purpose.
     current: HashMap<(NodeId, Purpose), AbortHandle>,
     /// Receives the IDs of removed peers, whose connections must be closed.
@@ -92,8 +92,11 @@ impl Acceptor {
             return; // the peer was removed during the handshake
         }
         let revoked = handshake.revoked(&self.registry);
+        let grant = handshake.grant.clone();
         let reader = Reader::new(socket, handshake, process, &self.registry);
-        let reader = self.readers.spawn(reader.run(revoked).in_current_span());
+        let reader = self
+            .readers
+            .spawn(grant.run(reader.run(revoked)).in_current_span());
         if let Some(older) = self.current.insert(key, reader) {
             older.abort();
         }

@@ -33,6 +33,13 @@ pub(crate) enum CloseReason {
     Superseded,
     #[error("the peer has another address now")]
     Moved,
+    /// The peer has read all frames, so a new connection continues without a loss.
+    #[error("a reload has changed the credentials")]
+    Reloaded,
+    #[error(
+        "a reload has changed the credentials, and the peer did not end the connection in time"
+    )]
+    Revoked,
     /// This node refused the peer.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -71,7 +78,9 @@ impl CloseReason {
             Self::Io(_) => "io",
             #[cfg(feature = "tls")]
             Self::Tls { .. } => "tls",
-            Self::Closed | Self::Superseded | Self::Moved => "closed",
+            Self::Closed | Self::Superseded | Self::Moved | Self::Reloaded | Self::Revoked => {
+                "closed"
+            }
             Self::IdleTimeout { .. } | Self::HandshakeTimeout { .. } => "silent",
             Self::Frame(_) => "frame",
             Self::Refused(_) | Self::RefusedByPeer { .. } => "refused",

@@ -1,6 +1,9 @@
 //! [`Dialer`]: the task that maintains an outbound connection to a peer and writes the queued
 //! frames.
 
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,7 +12,7 @@ use quorate_consensus_api::{Frame, Lane, NodeId, TransportEvent};
 use quorate_lock::lock;
 use quorate_net::{ByteStream, Dialer as _, SharedDialer, Socket, printable};
 use quorate_retry::Backoff;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::{debug, info, warn};
@@ -139,7 +142,10 @@ impl Dialer {
                     close_reason = self.serve(socket, handshake, &process, pongs) => close_reason,
                     close_reason = revoked => close_reason,
                 };
-                self.on_disconnected(&close_reason);
+                // The outbox stays open, and the next connection sends its frames.
+                if !matches!(close_reason, CloseReason::Reloaded) {
+                    self.on_disconnected(&close_reason);
+                }
                 since.elapsed()
             }
             Err(close_reason) => {
@@ -397,7 +403,8 @@ impl Dialer {
         }
     }
 
-    /// Writes frames, reads pongs and watches the idle timeout, until the connection fails.
+    /// Writes frames, reads pongs and watches the idle timeout, until the connection fails or
+    /// a reload outdates its credentials.
     async fn exchange(
         &self,
         mut incoming: impl AsyncRead + Unpin,
@@ -411,6 +418,7 @@ impl Dialer {
         let Handshake {
             encoder,
             mut decoder,
+            grant,
             ..
         } = handshake;
         let mut rate = match self.purpose {
@@ -421,12 +429,18 @@ impl Dialer {
                 .bulk_bytes_per_second_max
                 .map(RateLimit::new),
         };
+        let mut has_sent_all = false;
         let write = async {
+            let mut outdated = pin!(grant.clone().revoked());
             let mut batch = Batch::new(encoder);
             let mut frames: Vec<(Lane, Frame)> = Vec::new();
             loop {
                 let bytes_max = self.registry.config.write_bytes_max;
-                let is_ping_due = self.outbox.take(&mut frames, bytes_max).await;
+                let is_ping_due = tokio::select! {
+                    biased;
+                    () = &mut outdated => break,
+                    is_ping_due = self.outbox.take(&mut frames, bytes_max) => is_ping_due,
+                };
                 if is_ping_due {
                     process.count_ping();
                     batch.push(Kind::Ping, Lane::Control, &Frame::default());
@@ -434,15 +448,30 @@ impl Dialer {
                 for (lane, frame) in frames.drain(..) {
                     batch.push(Kind::Message, lane, &frame);
                 }
-                if let Err(error) = batch.write_to(&mut outgoing, &idle, rate.as_mut()).await {
-                    return error.into();
-                }
+                batch.write_to(&mut outgoing, &idle, rate.as_mut()).await?;
             }
+            // The pong shows that the peer has read all frames, and its end of the connection shows
+            // that it has delivered them.
+            process.count_ping();
+            batch.push(Kind::Ping, Lane::Control, &Frame::default());
+            batch.write_to(&mut outgoing, &idle, None).await?;
+            has_sent_all = true;
+            outgoing.shutdown().await?;
+            pending::<std::io::Result<Infallible>>().await
         };
-        tokio::select! {
-            close_reason = write => close_reason,
+        let overdue = async {
+            grant.clone().revoked().await;
+            sleep(self.registry.config.connect_timeout).await;
+        };
+        let close_reason = tokio::select! {
+            Err(error) = write => error.into(),
+            () = overdue => CloseReason::Revoked,
             close_reason = self.read_responses(&mut decoder, &mut incoming, &idle, &pongs) => close_reason,
             () = idle.wait_for_timeout(idle_timeout, || self.outbox.request_ping()) => CloseReason::IdleTimeout { idle_timeout },
+        };
+        match close_reason {
+            CloseReason::Closed if has_sent_all && process.has_all_pongs() => CloseReason::Reloaded,
+            close_reason => close_reason,
         }
     }
 

@@ -51,6 +51,12 @@ impl DialledProcess {
         self.pings.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Returns whether the process has responded to every ping, and so has read all frames before
+    /// the last ping.
+    pub(crate) fn has_all_pongs(&self) -> bool {
+        *self.pongs.borrow() == self.pings.load(Ordering::Relaxed)
+    }
+
     /// Returns whether the process responds to a new ping within `wait_max`. A pong for an earlier
     /// ping does not prove that it still runs.
     pub(crate) async fn is_running(&self, wait_max: Duration) -> bool {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_consensus_api::{Frame, Incarnation, NodeId, StoreId};
+use quorate_net::internal::Grant;
 use quorate_net::noise::{self, Initiator, Session};
 use quorate_net::{ByteStream, Secret, Side, Socket};
 use tokio::io::AsyncWriteExt;
@@ -30,6 +31,9 @@ pub(crate) struct Handshake {
     pub(crate) agreement: Agreement,
     pub(crate) encoder: FrameEncoder,
     pub(crate) decoder: Decoder,
+    /// Lasts while this node accepts the credentials of the connection. On the dialling side, they
+    /// must also be its current credentials.
+    pub(crate) grant: Grant,
 }
 
 impl Handshake {
@@ -67,6 +71,7 @@ impl Handshake {
             if !is_authentic {
                 return Err(Refusal::WrongSecret { me, peer }.into());
             }
+            peer_io.grant = Grant::while_current(secret, key);
         }
         peer_io.finish(&peer_hello, agreement)
     }
@@ -165,9 +170,11 @@ impl Handshake {
             let accepted = noise::respond(secret, &[received, &sent], &proof)?;
             let accepted = accepted.ok_or(wrong_secret)?;
             peer_io.session = Some(accepted.session);
+            peer_io.grant = Grant::while_accepted(secret, accepted.key);
             accepted.response.to_vec()
         } else {
             let key = secret.verify(&proof, received, &sent).ok_or(wrong_secret)?;
+            peer_io.grant = Grant::while_accepted(secret, key.clone());
             key.proof(Side::Called, received, &sent).to_vec()
         };
         let process = registry.admit_process(peer_hello, source).await?;
@@ -200,6 +207,8 @@ struct HandshakeIo {
     decoder: Decoder,
     /// The keys for the frames after the handshake.
     session: Option<Session>,
+    /// The grant of the secret.
+    grant: Grant,
 }
 
 impl HandshakeIo {
@@ -209,6 +218,7 @@ impl HandshakeIo {
             encoder: FrameEncoder::new(),
             decoder: Decoder::new(HANDSHAKE_BYTES_MAX),
             session: None,
+            grant: Grant::default(),
         }
     }
 
@@ -258,6 +268,7 @@ impl HandshakeIo {
             mut encoder,
             mut decoder,
             session,
+            grant,
         } = self;
         if let Some(session) = session {
             // The decoder would take these unencrypted bytes for frames of the peer.
@@ -276,6 +287,7 @@ impl HandshakeIo {
             agreement,
             encoder,
             decoder,
+            grant: grant.and(Grant::attached_to(socket.get_ref())),
         };
         Ok((socket, handshake))
     }

@@ -8,14 +8,15 @@ use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_consensus_api::{ClusterName, NodeId, TransportError};
 use quorate_lock::lock;
 use quorate_net::tls::{
-    self, AcceptError, AcceptPolicy, CertificateAudit, CertificateUsage, Reloadable, Source,
-    Sources,
+    self, AcceptError, AcceptPolicy, CertificateAudit, CertificateUsage, PeerChain, Reloadable,
+    Source, Sources,
 };
 use quorate_net::{ByteStream, Socket};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{self, ClientConfig, ServerConfig};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
+use tokio_rustls::rustls::{self, ClientConfig, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use crate::caller::Caller;
@@ -35,15 +36,10 @@ const APPLICATION: &[u8] = b"quorate";
 /// and dots. The certificate must be valid for server and client authentication, because every node
 /// has both roles. Do not issue a wildcard certificate, which would be valid for every node.
 ///
-/// With openssl, once per cluster, then once per node:
+/// This command creates the CA and the certificates of three nodes:
 ///
 /// ```sh
-/// openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 \
-///     -keyout ca-key.pem -out ca.pem -subj "/CN=orchard authority"
-/// openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
-///     -keyout node-2-key.pem -out node-2.csr -subj "/CN=node 2 of orchard"
-/// openssl x509 -req -in node-2.csr -CA ca.pem -CAkey ca-key.pem -days 365 -out node-2.pem \
-///     -extfile <(printf "subjectAltName=DNS:node-2.orchard.quorate\nextendedKeyUsage=serverAuth,clientAuth\n")
+/// quorate credentials DIRECTORY --cluster orchard --node 1,2,3
 /// ```
 ///
 /// Clones share the certificates: keep a clone to [`reload`](Self::reload) them.
@@ -76,6 +72,9 @@ struct TlsConfigs {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     certificate: CertificateDer<'static>,
+    /// The trust of `server` and of `client`, to check their connections again after a reload.
+    callers: Arc<dyn ClientCertVerifier>,
+    roots: Arc<RootCertStore>,
 }
 
 impl Tls {
@@ -150,13 +149,13 @@ impl Tls {
         self.is_optional
     }
 
-    /// Reloads the files. New connections use the new certificates; existing connections are not
-    /// affected.
+    /// Reloads the files. The node moves its connections to a new certificate without losing a
+    /// frame, and closes the connections of certificates that it no longer trusts.
     ///
     /// # Errors
     /// If a file is invalid; if the certificate has expired, is not valid yet, or is not signed by
-    /// one of the CAs for server and client authentication; or if the certificates came from
-    /// memory. Nothing changes then.
+    /// one of the CAs for server and client authentication; if a file looks like the wrong
+    /// file; or if the certificates came from memory. Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         let files = self.files.as_ref().ok_or_else(|| {
             TransportError("the certificates came from memory; replace them from there".to_owned())
@@ -164,8 +163,7 @@ impl Tls {
         self.install(files)
     }
 
-    /// Replaces the certificates from memory. New connections use the new certificates; existing
-    /// connections are not affected.
+    /// Replaces the certificates from memory, like [`reload`](Self::reload).
     ///
     /// # Errors
     /// If a certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes
@@ -233,10 +231,17 @@ impl Tls {
             server_name(cluster, peer)
         };
         let name = name.map_err(|problem| Refusal::Encryption { problem })?;
-        let client = self.configs.loaded(|configs| configs.client.clone());
+        let (client, own) = self
+            .configs
+            .loaded(|configs| (configs.client.clone(), configs.certificate.clone()));
         match TlsConnector::from(client).connect(name, stream).await {
             Ok(stream) => {
-                let stream = Box::new(stream.into());
+                let mut stream = Box::new(stream.into());
+                // A new certificate also needs a new connection, because the peer will stop trusting
+                // the old certificate at the end of a rotation.
+                self.attach_grant(&mut stream, move |configs, chain| {
+                    configs.certificate == own && chain.is_trusted_server(&configs.roots)
+                });
                 if uses_our_protocol(&stream) {
                     Ok(Some(stream))
                 } else {
@@ -269,10 +274,28 @@ impl Tls {
         };
         let config = || self.configs.loaded(|configs| configs.server.clone());
         let accepted = policy.accept(stream, config).await;
-        accepted.map_err(|error| match error {
+        let mut socket = accepted.map_err(|error| match error {
             AcceptError::Read(error) => error.into(),
             AcceptError::Handshake(_, error) => CloseReason::Tls { error },
-        })
+        })?;
+        if let Socket::Tls(stream) = &mut socket {
+            self.attach_grant(stream, |configs, chain| {
+                chain.is_trusted_client(&*configs.callers)
+            });
+        }
+        Ok(socket)
+    }
+
+    /// Attaches a grant to `stream` that lasts while `holds` returns true for the peer's chain.
+    fn attach_grant(
+        &self,
+        stream: &mut TlsStream<ByteStream>,
+        holds: impl Fn(&TlsConfigs, &PeerChain) -> bool + Send + Sync + 'static,
+    ) {
+        if let Some(chain) = PeerChain::of(stream) {
+            let grant = self.configs.grant(move |configs| holds(configs, &chain));
+            grant.attach_to(stream.get_mut().0);
+        }
     }
 }
 
@@ -329,6 +352,12 @@ pub(crate) fn check_peer(
 /// protocol.
 pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<Refusal> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
+        rustls::Error::InvalidCertificate(problem)
+            if let Some(cause) = tls::explain_authority_as_end_entity(problem) =>
+        {
+            let problem = cause.to_owned();
+            Some(Refusal::Certificate { me, peer, problem })
+        }
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
             Some(Refusal::Certificate {
                 me,
@@ -415,9 +444,15 @@ impl Sources for Files {
         );
         let callers = tls::callers(Arc::clone(&authorities.roots), false)?;
         let configs = TlsConfigs {
-            server: certificate.server(callers, APPLICATION)?,
-            client: tls::caller(authorities.roots, Some(&certificate), APPLICATION)?,
+            server: certificate.server(Arc::clone(&callers), APPLICATION)?,
+            client: tls::caller(
+                Arc::clone(&authorities.roots),
+                Some(&certificate),
+                APPLICATION,
+            )?,
             certificate: certificate.leaf(),
+            callers,
+            roots: authorities.roots,
         };
         if let Some(name) = &self.name {
             configs.check_name(name)?;

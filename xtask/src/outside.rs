@@ -201,7 +201,7 @@ fn run_service(project: &Project, counter: &Path, dependency: &str) -> Result<()
 /// Runs the commands of `docs/operating.md` from the first start on, with the program `counter`.
 /// Fails unless the program runs on `engine`.
 fn operate(sh: &Shell, counter: &Path, engine: &str) -> Result<()> {
-    require(sh, &["bash", "curl", "openssl", "timeout"])?;
+    require(sh, &["bash", "curl", "timeout"])?;
     let page = sh.read_file("docs/operating.md")?;
     let (_, steps) = page
         .split_once("\n## First start")

@@ -2,7 +2,7 @@
 //! exactly-once clients share that port.
 //!
 //! ```text
-//! openssl rand -hex 32 > /tmp/counter.secret
+//! cargo run -p quorate-cli -- credentials /tmp --secret counter
 //! cargo run -p own-port -- --secret /tmp/counter.secret serve 1 --listen 127.0.0.1:8001 --data /tmp/counter-1
 //! ... and in two more terminals with 2 and with 3
 //! seq 10 | cargo run -p own-port -- --secret /tmp/counter.secret add

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
+use quorate_program::credentials::{self, CredentialsOptions};
 
 use crate::change::Change;
 use crate::options::Options;
@@ -14,7 +15,7 @@ use crate::{archive, change_engine, recover, restore, upgrade, wait};
 pub(crate) const SHARED_HEADING: &str = "Shared options";
 
 const EXAMPLES: &str = "Examples:
-  quorate --endpoint 10.0.0.1:6400 --secret-file operator.secret status
+  quorate --endpoint 10.0.0.1:6400 --secret-file admin.secret status
   quorate add 4 10.0.0.4:7000
   quorate backup orders.backup
   quorate log verify /var/lib/orders";
@@ -50,6 +51,7 @@ pub(crate) fn uses(name: &str, flag: &Arg) -> bool {
     let id = flag.get_id().as_str();
     match name {
         "completions" => false,
+        "credentials" => matches!(id, "cluster" | "json"),
         "log" => id == "json",
         "recover" | "change-engine" => matches!(id, "cluster" | "group" | "json" | "yes"),
         "partitions" => id != "group",
@@ -124,6 +126,8 @@ pub(crate) enum Command {
     /// Examine or repair the log of a stopped node, in its directory on this machine
     #[command(subcommand)]
     Log(quorate_storage_file::tool::Action),
+    #[command(about = credentials::ABOUT)]
+    Credentials(CredentialsOptions),
     /// Print completions for a shell
     Completions {
         /// The shell

@@ -113,6 +113,7 @@ fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::E
         "recover" => Command::Recover(FromArgMatches::from_arg_matches(matches)?),
         "change-engine" => Command::ChangeEngine(FromArgMatches::from_arg_matches(matches)?),
         "log" => Command::Log(FromArgMatches::from_arg_matches(matches)?),
+        "credentials" => Command::Credentials(FromArgMatches::from_arg_matches(matches)?),
         "completions" => Command::Completions {
             shell: required(matches, "shell")?,
         },
@@ -168,7 +169,7 @@ mod tests {
         assert_eq!(
             names.join(" "),
             "status wait watch members add promote remove address transfer compare upgrade \
-             snapshot backup archive restore recover change-engine log completions"
+             snapshot backup archive restore recover change-engine log credentials completions"
         );
     }
 
@@ -185,7 +186,7 @@ mod tests {
                 "address" => "4 10.0.0.4:7000",
                 "upgrade" => "finalize",
                 "backup" => "file --local",
-                "archive" | "recover" => "directory",
+                "archive" | "recover" | "credentials" => "directory",
                 "restore" => "file --into new --new-cluster b",
                 "change-engine" => "directory copy --engine raft",
                 "log" => "verify directory",

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap_complete::Shell;
 use quorate::internal::program_name;
+use quorate_program::credentials::{CredentialsOptions, Program};
 use serde_json::json;
 
 use crate::cluster_state::ClusterState;
@@ -91,6 +92,7 @@ async fn execute(
 ) -> Result<ExitCode, Failure> {
     match command {
         Command::Completions { shell } => print_completions(*shell, root())?,
+        Command::Credentials(settings) => create_credentials(settings, options)?,
         Command::Backup {
             file, check: true, ..
         } => backup::check(file, options).await?,
@@ -105,6 +107,20 @@ async fn execute(
         _ => return execute_on_cluster(command, options).await,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn create_credentials(settings: &CredentialsOptions, options: &Options) -> Result<(), Failure> {
+    let cluster = Some(options.cluster.as_str()).filter(|name| !name.is_empty());
+    let report = settings.run(Program::Service, cluster)?;
+    let text = if options.json {
+        format!(
+            "{}\n",
+            json!({ "created": report.created, "kept": report.kept })
+        )
+    } else {
+        report.to_string()
+    };
+    print(&text).map_err(Failure::after_change)
 }
 
 fn print_completions(shell: Shell, mut root: clap::Command) -> Result<(), String> {
@@ -133,7 +149,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
                 print(CLEAR)?;
             }
             if let Err(problem) = status::show(&cluster, options) {
-                Failure::from(problem).report(options.json);
+                problem.report(options.json);
             }
             tokio::time::sleep(WATCH_INTERVAL).await;
         },

@@ -6,6 +6,7 @@
 )]
 
 mod clients;
+mod credentials;
 mod flags;
 mod lifecycle;
 mod listen;
@@ -54,11 +55,12 @@ fn main() -> ExitCode {
 }
 
 fn parse_and_run() -> Result<(), Explanation> {
-    if std::env::args_os()
-        .nth(1)
-        .is_some_and(|word| word == "replay")
-    {
-        return replay::list(std::env::args_os().skip(1));
+    match std::env::args_os().nth(1) {
+        Some(word) if word == "replay" => return replay::list(std::env::args_os().skip(1)),
+        Some(word) if word == "credentials" => {
+            return credentials::create(std::env::args_os().skip(1));
+        }
+        _ => {}
     }
     // A value that is not UTF-8 must fail as a wrong value does, and not count as unset.
     let text = |word: OsString| word.to_string_lossy().into_owned();

@@ -10,6 +10,8 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::auth::Grant;
+
 /// A connection of any type, such as a TCP connection, a Unix socket or an upgraded HTTP
 /// connection.
 ///
@@ -18,6 +20,8 @@ use tokio::net::TcpStream;
 pub struct ByteStream {
     io: Io,
     remote_addr: Option<SocketAddr>,
+    /// The grant of the TLS handshake that has run on this stream, or around it.
+    pub(crate) grant: Grant,
 }
 
 enum Io {
@@ -46,6 +50,7 @@ impl ByteStream {
                 return Self {
                     remote_addr: tcp.peer_addr().ok(),
                     io: Io::Tcp(tcp),
+                    grant: Grant::default(),
                 };
             }
             Err(other) => other,
@@ -58,6 +63,7 @@ impl ByteStream {
                     peeked: None,
                 },
                 remote_addr: None,
+                grant: Grant::default(),
             },
         }
     }

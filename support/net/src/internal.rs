@@ -1,6 +1,8 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
-pub use crate::auth::{PasswordFile, PasswordFormat, PasswordList, ReloadFailures};
+pub use crate::auth::{
+    Changes, Grant, Guarded, PasswordFile, PasswordFormat, PasswordList, ReloadFailures, Revocation,
+};
 pub use crate::budget::{
     LoadShedder, MemoryShares, RequestBudget, RequestCharge, RequestPermit, ResponseBudget,
     ResponsePermit, SMALL_BYTES_MAX, STALL_TIMEOUT,

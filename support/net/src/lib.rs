@@ -6,7 +6,7 @@
 //!
 //! | directory | job | main items |
 //! |---|---|---|
-//! | `auth` | shared secrets and passwords | [`Secret`], [`secret_list`], [`saved`] |
+//! | `auth` | shared secrets and passwords, and their revocation | [`Secret`], [`secret_list`], [`saved`] |
 //! | `noise` | encryption with a secret | [`noise::Initiator`], [`noise::respond`] |
 //! | `tls` (feature `tls`) | certificates, their reload, and the handshake | `Reloadable`, `AcceptPolicy` |
 //! | `dial` | outbound connections | [`Dialer`], [`Resolver`] |

@@ -38,10 +38,13 @@
 //! [`memory_limit_bytes`] returns the memory limit of the process, and `usage` has its resource
 //! usage. [`replay`] has the flags of the commands that replay a history, `signals` has the handlers
 //! of signals, and `systemd` notifies the service manager. [`variables`] refuses an environment
-//! variable that is nearly a setting.
+//! variable that is nearly a setting. `credentials` is the command that creates secrets and
+//! certificates.
 
 pub mod address;
 pub mod command_line;
+#[cfg(feature = "credentials")]
+pub mod credentials;
 mod decimal;
 pub mod duration;
 mod exit_message;
@@ -68,4 +71,4 @@ pub use logging::{LogFormat, LogOptions, Logging};
 pub use quorate_consensus_api::internal::{Explain, Explanation};
 pub use quorate_memory::memory_limit_bytes;
 #[doc(inline)]
-pub use quorate_text::printable;
+pub use quorate_text::{printable, printable_path, shell_word};

@@ -30,6 +30,21 @@ impl Authority {
         )
     }
 
+    /// Creates an intermediate authority with this common name.
+    #[must_use]
+    pub fn intermediate(&self, name: &str) -> Self {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        let key = KeyPair::generate().expect("a key");
+        Self(CertifiedIssuer::signed_by(params, key, &self.0).expect("an authority"))
+    }
+
+    /// Returns the authority's own private key.
+    pub fn key_pem(&self) -> Vec<u8> {
+        self.0.key().serialize_pem().into()
+    }
+
     /// Returns the authority's own certificate.
     pub fn pem(&self) -> Vec<u8> {
         self.0.pem().into()

@@ -1,4 +1,4 @@
-//! Copies of data directories, and damage to their files.
+//! Copies of data directories, damage to their files, and private files.
 
 use std::fs;
 use std::io::{Seek, SeekFrom, Write};
@@ -21,6 +21,18 @@ pub fn copy_directory(from: &Path, to: &Path) {
             );
         }
     }
+}
+
+/// Writes a file that only its owner can read, as a secret or a private key must be.
+pub fn write_private(path: impl AsRef<Path>, contents: impl AsRef<[u8]>) {
+    let mut options = fs::File::options();
+    options.write(true).create(true).truncate(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let written = options
+        .open(path)
+        .and_then(|mut file| file.write_all(contents.as_ref()));
+    written.expect("the file can be written");
 }
 
 /// Inverts a byte of a file in place, so that a running node can keep using the file.

@@ -12,10 +12,70 @@ use tokio::net::TcpListener;
 
 use super::served::{Counter, LONG, Served};
 
-quorate_tests::on_every_engine! { quorate_tests::each: clients_and_operators_use_tls }
+quorate_tests::on_every_engine! { quorate_tests::each: clients_and_operators_use_tls, removed_credentials_lose_connections }
 
 fn clients_and_operators_use_tls<E: Engine>() {
     super::run(encrypted::<E>);
+}
+
+fn removed_credentials_lose_connections<E: Engine>() {
+    super::run(removed_credentials::<E>);
+}
+
+async fn removed_credentials<E: Engine>() {
+    const OLD: &[u8] = b"the old secret of services";
+    const NEW: &[u8] = b"the new secret of services";
+    let [servers, clients] = ["servers", "clients"].map(Authority::named);
+    let trusted = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&trusted, clients.pem()).unwrap();
+    let [certificate, key] = servers.issue(&["127.0.0.1"]);
+    let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
+    let tls = tls.admit(Permission::Write, &trusted).unwrap();
+    let [writers, readers, rotating] = [OLD; 3].map(|secret| Secret::new(secret).unwrap());
+    let access = ClientAccess::default()
+        .tls(tls.clone())
+        .secret(Permission::Write, writers.clone())
+        .secret(Permission::Read, readers.clone());
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = ClientListenerConfig::default().serve(socket, cluster.node(1).clone(), access);
+    let listener = listener.unwrap();
+    let address = listener.local_addr().to_string();
+
+    let anonymous = ClientTls::from_pem(&servers.pem()).unwrap();
+    let [certificate, key] = clients.issue(&["client"]);
+    let [by_certificate, outdated, rotated] = [
+        anonymous
+            .clone()
+            .certificate_pem(&certificate, &key)
+            .unwrap()
+            .into(),
+        ClientCredentials::from(anonymous.clone()).secret(Secret::new(OLD).unwrap()),
+        ClientCredentials::from(anonymous).secret(rotating.clone()),
+    ]
+    .map(|credentials| {
+        let members =
+            Remote::members_with_credentials("counters", [(1_u64, &address)], credentials);
+        Client::<Counter>::with_config(members, ClientConfig::default())
+    });
+    writers.replace(OLD, &[NEW]).unwrap();
+    for client in [&by_certificate, &outdated, &rotated] {
+        client.execute(&1).await.unwrap();
+    }
+
+    rotating.replace(NEW, &[]).unwrap();
+    writers.replace(NEW, &[]).unwrap();
+    rotated.execute(&1).await.unwrap();
+    // The old secret now only reads.
+    assert_eq!(outdated.query(&()).await, Ok(4));
+    outdated.execute(&1).await.unwrap_err();
+    readers.replace(b"the new secret of readers", &[]).unwrap();
+    outdated.query(&()).await.unwrap_err();
+
+    assert_eq!(by_certificate.query(&()).await, Ok(4));
+    std::fs::write(&trusted, servers.pem()).unwrap();
+    tls.reload().unwrap();
+    by_certificate.query(&()).await.unwrap_err();
 }
 
 async fn encrypted<E: Engine>() {

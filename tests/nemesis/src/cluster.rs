@@ -32,6 +32,8 @@ pub(crate) const PEER_PORT: u16 = 7000;
 pub(crate) const CLIENT_PORT: u16 = 6400;
 /// The file with the secret of members, clients and operators, in the directory of the run.
 pub(crate) const SECRET_FILE: &str = "secret";
+/// The content of [`SECRET_FILE`], which is also the password of kv.
+pub(crate) const SECRET: &str = "the-secret-of-a-cluster-under-test";
 /// The number of machines for members. Member 1 runs on the first machine, and so does member
 /// `MACHINES + 1`.
 const MACHINES: usize = 8;
@@ -124,10 +126,7 @@ impl NemesisCluster {
             address(1, 0).ip() == network.address(0),
             "the addresses of the network have changed"
         );
-        fs::write(
-            directory.join(SECRET_FILE),
-            "the secret of a cluster under test",
-        )?;
+        quorate_tests::files::write_private(directory.join(SECRET_FILE), SECRET);
         Ok(Self {
             network,
             directory: directory.to_owned(),

@@ -355,7 +355,10 @@ async fn replaced_certificates_apply_to_new_connections() {
     );
     replace(&certificates[0], 1).unwrap();
     replace(&certificates[1], 2).unwrap();
-    a.exchange_frames(&mut b).await; // on the existing connections
+    // Both members replace their connections, whose authority they no longer trust.
+    a.until(&TransportEvent::Connected(NodeId(2))).await;
+    b.until(&TransportEvent::Connected(NodeId(1))).await;
+    a.exchange_frames(&mut b).await;
     // A restarted peer is now refused with the old certificate, and admitted with the new
     // certificate.
     let b_at = b.tcp.local_addr();

@@ -16,9 +16,8 @@ mod large_frames;
 mod member;
 mod moved;
 mod mutated_traffic;
-#[cfg(feature = "tls")]
-mod openssl_commands;
 mod raw_peer;
 mod reconnects;
+mod rotation;
 mod secrets;
 mod streams;

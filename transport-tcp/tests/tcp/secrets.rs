@@ -87,7 +87,7 @@ async fn utf_16_secret_file_matches_same_text_in_utf_8() {
     let saved = [&[0xff, 0xfe][..], &in_utf_16].concat();
     let file =
         std::env::temp_dir().join(format!("quorate-secret-in-utf-16-{}", std::process::id()));
-    std::fs::write(&file, &saved).unwrap();
+    quorate_test_base::files::write_private(&file, &saved);
     let from_file = Secret::from_file(&file).unwrap();
     std::fs::remove_file(&file).unwrap();
     let [mut a, mut b] = pair([Some(from_file), Some(secret(SAME))]).await;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
 mod cluster;
+mod credentials;
 mod default_engine;
 mod engines;
 mod life_cycle;

@@ -14,6 +14,7 @@ mod json;
 mod listeners;
 mod log;
 mod matrix;
+mod names;
 mod offline;
 mod partitions;
 mod problems;
@@ -225,7 +226,7 @@ async fn connection_errors_name_their_cause() {
     assert!(refused.contains("--client-listen"), "{refused}");
 
     let wrong = NamedTempFile::new().unwrap();
-    std::fs::write(&wrong, "a secret of other people").unwrap();
+    quorate_tests::files::write_private(&wrong, "a secret of other people");
     for command in ["status", "members", "transfer 2"] {
         let arguments = format!("--secret-file {} {command}", wrong.path().display());
         let (code, refused) = quorate(&endpoints(&nodes), &arguments).await;
@@ -244,7 +245,7 @@ async fn tls_connection_needs_authority_and_matching_name() {
         .self_signed(&pair)
         .unwrap();
     std::fs::write(&certificate, signed.pem()).unwrap();
-    std::fs::write(&key, pair.serialize_pem()).unwrap();
+    quorate_tests::files::write_private(&key, pair.serialize_pem());
 
     let nodes = cluster().await;
     let tls = ListenerTls::from_files(&certificate, &key).unwrap();

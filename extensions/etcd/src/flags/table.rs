@@ -568,7 +568,10 @@ const EXAMPLES: &str = "Examples:
     quorate-etcd restore DIR --until POSITION|TIME --name n1 ...
 
   The commands in such a directory:
-    quorate-etcd replay DIR [--from POSITION|TIME] [--until POSITION|TIME]";
+    quorate-etcd replay DIR [--from POSITION|TIME] [--until POSITION|TIME]
+
+  The secrets and the certificates of a cluster:
+    quorate-etcd credentials DIR --node n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3";
 
 /// Returns the help. clap only formats it, because clap cannot parse etcd's syntax.
 pub(super) fn help() -> String {

@@ -71,7 +71,10 @@ async fn connect(address: &str) -> io::Result<ByteStream> {
 #[cfg(test)]
 mod tests {
     use ::quorate_tests::authority::Authority;
+    use futures::FutureExt;
     use quorate_etcd::{PeerTlsConfig, TlsConfig};
+    use quorate_net::internal::Grant;
+    use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -81,7 +84,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, content: Vec<u8>| {
             let path = directory.path().join(name);
-            std::fs::write(&path, content).unwrap();
+            quorate_tests::files::write_private(&path, content);
             path
         };
         let authority = Authority::default();
@@ -106,5 +109,38 @@ mod tests {
         };
         let (outcome, _) = tokio::join!(dialer.dial(&target), accept);
         assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+
+    #[tokio::test]
+    async fn reload_revokes_both_sides_of_connection_of_removed_authority() {
+        let directory = tempfile::tempdir().unwrap();
+        let paths = ["cert", "key", "ca"].map(|name| directory.path().join(name));
+        let install = |authority: Authority| {
+            let [certificate, key] = authority.issue(&["localhost"]);
+            for (path, pem) in paths.iter().zip([certificate, key, authority.pem()]) {
+                quorate_tests::files::write_private(path, pem);
+            }
+        };
+        install(Authority::default());
+        let mut config = TlsConfig::new(&paths[0], &paths[1]);
+        config.authority = Some(paths[2].clone());
+        let tls = PeerTls::new(PeerTlsConfig::new(config)).unwrap();
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let (dialled, accepted) = tokio::join!(
+            tls.connect(ByteStream::new(near), "localhost"),
+            tls.accept(ByteStream::new(far), false)
+        );
+        let (dialled, mut accepted) = (dialled.unwrap(), accepted.unwrap());
+        let mut are_revoked = || {
+            tls.reload().unwrap();
+            let outbound = Grant::attached_to(&dialled).revoked().now_or_never();
+            [
+                outbound.is_some(),
+                accepted.read_u8().now_or_never().is_some(),
+            ]
+        };
+        assert_eq!(are_revoked(), [false; 2]);
+        install(Authority::default());
+        assert_eq!(are_revoked(), [true; 2]);
     }
 }

@@ -299,6 +299,7 @@ async fn serve(
         has_certificate: is_encrypted && tls.as_ref().is_some_and(Tls::requires_certificates),
     };
     let member = server.member.clone();
+    let grant = tls.as_ref().map_or_default(|tls| tls.grant(&socket));
     let user = tls.and_then(|tls| tls.user(&socket)).map(Arc::from);
     let stream = ByteStream::from(socket);
     // The same port serves HTTP/2, so the HTTP/1 server of `quorate_net` does not fit.
@@ -336,6 +337,8 @@ async fn serve(
         }
     };
     let ended = tokio::select! {
+        biased;
+        () = grant.revoked() => Ok(()),
         ended = buffered.drive(connection.as_mut()) => ended,
         () = must_close => {
             connection.as_mut().graceful_shutdown();

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use quorate::transport::TransportError;
 use quorate_consensus_api::health::Findings;
-use quorate_net::internal::ReloadFailures;
+use quorate_net::internal::{Grant, ReloadFailures};
 use quorate_net::tls::{
-    AcceptPolicy, Certificate, CertificateAudit, CertificateUsage, Reloadable, Sources, common_name,
+    AcceptPolicy, Certificate, CertificateAudit, CertificateUsage, PeerChain, Reloadable, Sources,
+    common_name,
 };
 use quorate_net::{ByteStream, RefusalLog, Socket};
 use tokio_rustls::rustls::ServerConfig;
@@ -60,6 +61,8 @@ struct Files {
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
+    /// The verifier of `config`, to check its connections again after a reload.
+    verifier: Arc<Verifier>,
     /// Whether the clients' authority has signed the member's certificate too.
     is_signed_by_authority: bool,
 }
@@ -141,6 +144,17 @@ impl Tls {
         accepted.map_err(|error| self.shared.refusals.record_accept(error))
     }
 
+    /// Returns a grant that lasts while the authorities accept the client's certificate, if it has any.
+    pub(crate) fn grant(&self, socket: &Socket<ByteStream>) -> Grant {
+        match socket {
+            Socket::Tls(stream) if let Some(chain) = PeerChain::of(stream) => self
+                .shared
+                .files
+                .grant(move |loaded| loaded.verifier.trusts_caller(&chain)),
+            _ => Grant::default(),
+        }
+    }
+
     /// Returns the user in the client certificate, if [`name_users`](Self::name_users) is on.
     pub(crate) fn user(&self, socket: &Socket<ByteStream>) -> Option<String> {
         match socket {
@@ -191,7 +205,8 @@ impl Sources for Files {
                 ))
             })?;
         Ok(Loaded {
-            config: certificate.server_from(builder, verifier, &PROTOCOLS)?,
+            config: certificate.server_from(builder, verifier.clone(), &PROTOCOLS)?,
+            verifier,
             is_signed_by_authority,
         })
     }
@@ -230,6 +245,7 @@ mod tests {
 
     use super::*;
     use ::quorate_tests::authority::Authority;
+    use ::quorate_tests::files::write_private;
 
     #[test]
     fn failed_reload_is_health_problem_until_files_are_corrected() {
@@ -240,7 +256,7 @@ mod tests {
         paths
             .iter()
             .zip([certificate, key, authority.pem()])
-            .for_each(|(path, pem)| fs::write(path, pem).unwrap());
+            .for_each(|(path, pem)| write_private(path, pem));
         let tls = Tls::from_files(&paths[0], &paths[1], Some(paths[2].clone())).unwrap();
         for (prefix, problems) in [("# ", 1), ("", 0)] {
             fs::write(&paths[2], [prefix.as_bytes(), &authority.pem()].concat()).unwrap();

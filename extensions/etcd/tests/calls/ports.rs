@@ -149,7 +149,7 @@ fn signed(authority: &Authority, name: &str) -> [Vec<u8>; 2] {
 pub(crate) fn mutual_tls(authority: &Authority) -> (Tls, TempDir) {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str, text: Vec<u8>| {
-        std::fs::write(directory.path().join(name), text).unwrap();
+        quorate_tests::files::write_private(directory.path().join(name), text);
         directory.path().join(name)
     };
     let [certificate, key] = signed(authority, "member");
@@ -195,6 +195,36 @@ async fn put(address: SocketAddr, authority: &Authority, name: &str) -> String {
     let mut response = Vec::new();
     stream.read_to_end(&mut response).await.unwrap();
     String::from_utf8_lossy(&response).into_owned()
+}
+
+#[tokio::test]
+async fn connection_is_closed_only_once_its_authority_is_removed() {
+    let authority = Authority::default();
+    let other = Authority::named("other");
+    let (tls, directory) = mutual_tls(&authority);
+    let (_node, address) = serve(PortServices::Everything, Some(tls)).await;
+    let mut stream = connect(address, &authority, Some("client")).await.unwrap();
+    let mut is_served = async || {
+        let request = b"HEAD /version HTTP/1.1\r\nHost: a\r\n\r\n";
+        let _ = stream.write_all(request).await;
+        stream
+            .read(&mut [0; 4096])
+            .await
+            .is_ok_and(|bytes| bytes > 0)
+    };
+    assert!(is_served().await);
+    let [certificate, key] = signed(&other, "member");
+    std::fs::write(directory.path().join("own.pem"), certificate).unwrap();
+    std::fs::write(directory.path().join("key.pem"), key).unwrap();
+    for (trusted, expected) in [
+        ([authority.pem(), other.pem()].concat(), true),
+        (other.pem(), false),
+    ] {
+        std::fs::write(directory.path().join("ca.pem"), trusted).unwrap();
+        // Each new connection reloads the files.
+        connect(address, &other, Some("client")).await.unwrap();
+        assert_eq!(is_served().await, expected);
+    }
 }
 
 #[tokio::test]
@@ -285,7 +315,7 @@ async fn unusable_certificate_does_not_replace_certificate_in_use() {
         (until(3001), 3001),
     ] {
         std::fs::write(directory.path().join("own.pem"), certificate).unwrap();
-        std::fs::write(directory.path().join("key.pem"), key).unwrap();
+        quorate_tests::files::write_private(directory.path().join("key.pem"), key);
         connect(address, &authority, Some("client")).await.unwrap();
         let expected = rcgen::date_time_ymd(expected_year, 1, 1)
             .unix_timestamp()

@@ -3,6 +3,7 @@
 mod admin;
 mod client;
 mod cluster_name;
+mod credentials;
 mod options;
 mod recover;
 mod replay;
@@ -47,6 +48,7 @@ pub async fn run(program: &str) -> ExitCode {
         Some(Subcommand::Client(options)) => client::run(options).await.map_err(Explanation::from),
         Some(Subcommand::UnsafelyRecover(options)) => recover::run(&options).await,
         Some(Subcommand::Restore(options)) => restore::run(&options).await,
+        Some(Subcommand::Credentials(options)) => credentials::run(&options),
         Some(Subcommand::Replay(options)) => replay::list(&options),
         Some(Subcommand::Rehearse(options)) => replay::rehearse(options),
     };

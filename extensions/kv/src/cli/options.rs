@@ -4,15 +4,19 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::error::ErrorKind;
 use clap::{ArgGroup, ArgMatches, Args, CommandFactory, FromArgMatches, Parser};
 use quorate::offline::Until;
+use quorate_program::credentials;
 use quorate_program::replay::{RehearseOptions, ReplayOptions};
 use quorate_program::{Explanation, duration, node_id};
 use quorate_service::{CommonOptions, Configs, MemberOptions, Peer, settings};
 
+use crate::cli::credentials::Credentials;
 use crate::cli::restore::Restore;
 use crate::member::options::{StoreOptions, cluster_flag, engine_flag};
 use crate::protocol::admin_request::AdminRequest;
+use crate::server::passwords;
 use crate::units::{connect_address, listen_address, name};
 
 /// The prefix of the environment variables of `kv serve`.
@@ -71,8 +75,13 @@ impl Options {
             .find_subcommand("serve")
             .cloned()
             .unwrap_or_default();
-        let matches = settings::parse(command, SETTINGS_PREFIX, words)?;
+        let words: Vec<OsString> = words.into_iter().map(Into::into).collect();
+        let matches = settings::parse(command, SETTINGS_PREFIX, &words)?;
         let mut options = Self::from_arg_matches(&matches)?;
+        if options.store_options().is_some() {
+            passwords::refuse_in_arguments(&words)
+                .map_err(|message| clap::Error::raw(ErrorKind::ArgumentConflict, message + "\n"))?;
+        }
         if let Some((name @ ("serve" | "node" | "join"), given)) = matches.subcommand() {
             if name != "serve" {
                 settings::refuse_unread(&serve, SETTINGS_PREFIX, given)?;
@@ -107,6 +116,8 @@ pub(crate) enum Subcommand {
     /// Run a new node for a running cluster. The node waits until it is added with `quorate-kv
     /// admin add`.
     Join(NodeOptions),
+    #[command(about = credentials::ABOUT, long_about = None)]
+    Credentials(Credentials),
     /// Show or change the members and the leader, through a running node.
     Admin(AdminOptions),
     /// Execute commands exactly once, even if nodes fail: the given command, or else each line of

@@ -23,6 +23,8 @@ pub(crate) enum CloseReason {
         "it had not completed the TLS handshake or authenticated, and was evicted for a new client; --connections-max is the limit"
     )]
     Evicted,
+    #[error("a reload has removed its password; give it a password that this member accepts")]
+    Revoked,
     #[error(
         "it sent an HTTP request: a web page may have tried to send commands from the browser of somebody in this network"
     )]

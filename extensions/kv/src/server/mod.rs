@@ -216,6 +216,7 @@ async fn serve_client(
         server.passwords.anonymous_permission(),
         admission.clone(),
     );
+    let revoked = session.revoked();
     let connection = std::pin::pin!(async {
         match tls {
             None => {
@@ -226,8 +227,10 @@ async fn serve_client(
         }
     });
     let ended = tokio::select! {
-        ended = connection => ended,
+        biased;
+        () = revoked => Err(CloseReason::Revoked),
         () = authentication_timed_out(&admission) => Err(CloseReason::Unauthenticated),
+        ended = connection => ended,
     };
     match ended {
         Ok(()) | Err(CloseReason::Io(_)) => {}

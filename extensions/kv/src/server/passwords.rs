@@ -4,30 +4,32 @@
 //! write. `admin` may also send ADMIN. If only one password is set, both users have that password
 //! and all permissions. The password of the status page belongs to no user.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate::client::Permission;
-use quorate_net::internal::{PasswordFile, PasswordFormat, PasswordList};
+use quorate_net::internal::{Grant, PasswordFile, PasswordFormat, PasswordList};
 use quorate_service::Reloader;
 
 /// The command-line options for passwords.
 #[derive(Clone, Default, Debug, Args)]
 #[command(next_help_heading = "Passwords")]
 pub(crate) struct PasswordOptions {
-    /// The password for Redis clients. Other users of this machine can see a command line; prefer
-    /// --requirepass-file.
-    #[arg(long, value_name = "PASSWORD", value_parser = parse_password, conflicts_with = "requirepass_file")]
+    /// The password for Redis clients, as a variable or in the configuration file.
+    #[arg(long, hide = true, value_name = "PASSWORD", value_parser = parse_password, conflicts_with = "requirepass_file")]
     pub requirepass: Option<PasswordList>,
     /// A file whose first line is the password for Redis clients. A further line `accept: PASSWORD`
-    /// adds a password, for rotation. SIGHUP reloads all password files.
+    /// adds a password, for rotation. SIGHUP reloads all password files. `serve` also takes the
+    /// password itself from KV_REQUIREPASS.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
-    /// The password of the user `admin`. If it is set, only that user may send ADMIN. Otherwise
-    /// every authenticated client may.
-    #[arg(long, value_name = "PASSWORD", value_parser = parse_password, conflicts_with = "adminpass_file")]
+    /// The password of the user `admin`, as a variable or in the configuration file.
+    #[arg(long, hide = true, value_name = "PASSWORD", value_parser = parse_password, conflicts_with = "adminpass_file")]
     pub adminpass: Option<PasswordList>,
-    /// A file whose first line is the password of the user `admin`.
+    /// A file whose first line is the password of the user `admin`. If it is set, only that user may
+    /// send ADMIN. Otherwise every authenticated client may. `serve` also takes the password itself
+    /// from KV_ADMINPASS.
     #[arg(long, value_name = "FILE")]
     pub adminpass_file: Option<PathBuf>,
     /// A file whose first line is a password for the status page and /metrics. The password permits
@@ -46,6 +48,20 @@ impl PasswordOptions {
             page: load(None, self.http_password_file.as_deref())?,
         })
     }
+}
+
+/// Refuses a password among the arguments `words` of a member, because all users of the machine can
+/// see those. The flags exist because they define the variables and the keys of the same names.
+pub(crate) fn refuse_in_arguments(words: &[OsString]) -> Result<(), String> {
+    for word in words.iter().map(|word| word.to_string_lossy()) {
+        let name = word.split('=').next().unwrap_or_default().trim();
+        if let "--requirepass" | "--adminpass" = name {
+            return Err(format!(
+                "{name} shows the password to all users of this machine; use {name}-file"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the password that a client with this file sends. An error names the file and the fault.
@@ -149,6 +165,21 @@ impl Passwords {
 
     /// Returns the permission of `user`, or `None` if the user is unknown or the password is wrong.
     pub(crate) fn permission(&self, user: &[u8], given: &[u8]) -> Option<Permission> {
+        let (passwords, permission) = self.user(user)?;
+        // As in Redis, a user without a password accepts any password.
+        passwords
+            .is_none_or(|it| it.matches(given))
+            .then_some(permission)
+    }
+
+    /// Returns a grant that lasts while `given` is a password of `user`.
+    pub(crate) fn grant(&self, user: &[u8], given: &[u8]) -> Grant {
+        let passwords = self.user(user).and_then(|(passwords, _)| passwords);
+        passwords.map_or_default(|it| it.grant(given))
+    }
+
+    /// Returns the passwords and the permission of `user`, or `None` if the user is unknown.
+    fn user(&self, user: &[u8]) -> Option<(Option<&PasswordList>, Permission)> {
         let (user_password, fallback, permission) = match user {
             b"default" if self.default.is_some() && self.admin.is_some() => {
                 (&self.default, &None, Permission::Write)
@@ -157,11 +188,7 @@ impl Passwords {
             b"admin" => (&self.admin, &self.default, Permission::Administer),
             _ => return None,
         };
-        match user_password.as_ref().or(fallback.as_ref()) {
-            Some(password) if !password.matches(given) => None,
-            // As in Redis, a user without a password accepts any password.
-            _ => Some(permission),
-        }
+        Some((user_password.as_ref().or(fallback.as_ref()), permission))
     }
 }
 
@@ -250,7 +277,7 @@ mod tests {
     fn read_password_file_ignores_bom_and_line_ending() {
         let directory = std::env::temp_dir().join(format!("kv-passwords-{}", std::process::id()));
         let saved = |bytes: &[u8]| {
-            fs::write(&directory, bytes).expect("a file can be written");
+            quorate_tests::files::write_private(&directory, bytes);
             read(&directory)
         };
         for text in [

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate::client::Permission;
-use quorate_net::internal::Admission;
+use quorate_net::internal::{Admission, Grant};
+use tokio::sync::watch;
 
 use crate::protocol::help;
 use crate::protocol::limits::Limits;
@@ -27,6 +28,8 @@ pub(crate) struct Session {
     address: Option<SocketAddr>,
     /// The client's permission. `None` until the client has sent the required password.
     pub permission: Option<Permission>,
+    /// The grant of the password that has given `permission`.
+    grant: watch::Sender<Grant>,
     /// Exempts the connection from eviction and from the timeout, once the client has
     /// authenticated.
     pub admission: Admission,
@@ -50,6 +53,7 @@ impl Session {
             id,
             address,
             permission,
+            grant: watch::Sender::default(),
             admission,
             name: Bytes::new(),
             protocol: Protocol::default(),
@@ -114,6 +118,21 @@ impl Session {
         }
     }
 
+    /// Returns a future that completes once a reload has removed the password of the last AUTH.
+    pub(crate) fn revoked(&self) -> impl Future<Output = ()> + use<> {
+        let mut grants = self.grant.subscribe();
+        async move {
+            loop {
+                let grant = grants.borrow_and_update().clone();
+                tokio::select! {
+                    biased;
+                    Ok(()) = grants.changed() => {}
+                    () = grant.revoked() => return,
+                }
+            }
+        }
+    }
+
     /// Gives the session the permission of `user`. On failure, returns the error reply and keeps
     /// the previous permission.
     fn authenticate(&mut self, user: &[u8], password: &[u8], server: &Server) -> Option<Reply> {
@@ -123,6 +142,8 @@ impl Session {
             return Some(WRONG_PASSWORD);
         }
         self.permission = permission;
+        self.grant
+            .send_replace(server.passwords.grant(user, password));
         self.admission.admit();
         None
     }

@@ -67,7 +67,7 @@ fn peer_with_wrong_or_no_secret_is_rejected() {
             "short",
             [
                 "has 6 bytes, at least 16 are needed",
-                "`openssl rand -hex 32` makes one",
+                " credentials DIRECTORY` creates secrets",
             ],
         ),
         (
@@ -180,3 +180,4 @@ fn tls_options_without_feature_prevent_start() {
 
 #[cfg(feature = "tls")]
 mod certificates;
+mod command;

@@ -298,7 +298,7 @@ fn authentication_replies_as_in_redis() {
     let Some(redis_server) = RedisServer::start_with(&OPTIONS) else {
         return;
     };
-    let mut cluster = KvCluster::unstarted(&OPTIONS);
+    let mut cluster = KvCluster::unstarted(&[]).with_password(OPTIONS[1]);
     cluster.start_member(1); // the commands of this test need no quorum
     let ports = [cluster.port(1, "redis"), redis_server.port];
     let [mut ours, mut redis] = ports.map(RawConnection::connect);

@@ -32,10 +32,7 @@ fn redis_clients_connect_with_tls() {
     let [port] = free_ports();
     let address = format!("127.0.0.1:{port}");
     let port = port.to_string();
-    let mut cluster = encrypting(
-        &directory,
-        &["--requirepass", "sesame", "--tls-listen", &address],
-    );
+    let mut cluster = encrypting(&directory, &["--tls-listen", &address]).with_password("sesame");
     cluster.start_member(1); // the commands of this test need no quorum
     let echo = |text: &str, authority: &str| {
         let mut client = Command::new("redis-cli");

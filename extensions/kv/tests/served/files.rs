@@ -1,7 +1,5 @@
 //! [`Files`]: the secrets and certificates that a test gives to kv.
 
-use std::fs;
-
 use tempfile::TempDir;
 
 /// A temporary directory, which is deleted on drop.
@@ -18,7 +16,7 @@ impl Files {
 
     /// Writes a file, and returns its path.
     pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) -> String {
-        fs::write(self.path(name), content).expect("a file can be written");
+        quorate_tests::files::write_private(self.path(name), content);
         self.path(name)
     }
 

@@ -18,7 +18,7 @@ pub(crate) const OBSERVED: [&str; 4] = [
 ];
 
 impl KvCluster {
-    /// Returns the response of the status page, with the password of `--requirepass` if that is
+    /// Returns the response of the status page, with the password of Redis clients if that is
     /// set.
     pub(crate) fn page(&self, id: u64, path: &str) -> io::Result<String> {
         match self.password() {

@@ -32,8 +32,7 @@ fn shipped(name: &str) -> PathBuf {
 /// and reads through member 1.
 fn start_cluster() -> (KvCluster, Files) {
     let files = Files::new();
-    let mut cluster =
-        KvCluster::unstarted(&["--http", "{host}:{page}", "--requirepass", "clients"]);
+    let mut cluster = KvCluster::unstarted(&["--http", "{host}:{page}"]).with_password("clients");
     cluster.add_options(&["--http-password-file", &files.write("page", PASSWORD)]);
     #[cfg(feature = "tls")]
     let files = files.with_new_certificates();

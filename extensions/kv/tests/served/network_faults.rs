@@ -37,7 +37,8 @@ fn check_diagnoses(network: &Network) {
         "--client-admin-secret-file",
         "operator",
     ]);
-    cluster.add_options(&["--requirepass", "sesame", "--plaintext-passwords"]);
+    cluster.add_options(&["--plaintext-passwords"]);
+    cluster = cluster.with_password("sesame");
     for id in MEMBERS {
         network
             .run_on(id as usize, || cluster.start_member(id))

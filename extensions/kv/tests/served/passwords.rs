@@ -20,9 +20,7 @@ fn passwords_and_secrets_grant_only_their_permissions() {
     let password = directory.write("password", "open sesame\n");
     let [service, operator] = ["service", "operator"]
         .map(|name| directory.write(name, format!("secret of the {name}\n")));
-    let cluster = KvCluster::start_with(&[
-        "--requirepass",
-        "sesame",
+    let cluster = KvCluster::unstarted(&[
         "--adminpass-file",
         &password,
         "--client-listen",
@@ -31,7 +29,9 @@ fn passwords_and_secrets_grant_only_their_permissions() {
         &service,
         "--client-admin-secret-file",
         &operator,
-    ]);
+    ])
+    .with_password("sesame")
+    .started();
     cluster.set(1, "k", "v");
     let members = |user: &str| -> RedisResult<String> {
         let address = format!("{user}127.0.0.1:{}", cluster.port(1, "redis"));
@@ -128,7 +128,7 @@ fn open_port_prevents_start_and_names_its_credential() {
 
 #[test]
 fn failed_authentication_is_counted_and_logged() {
-    let cluster = KvCluster::unstarted(&["--requirepass", "sesame"]);
+    let cluster = KvCluster::unstarted(&[]).with_password("sesame");
     let address = cluster.address(1, "redis");
     let guess = || {
         for _ in 0..2 {
@@ -165,7 +165,7 @@ fn failed_authentication_is_counted_and_logged() {
 
 #[test]
 fn idle_unauthenticated_connections_are_evicted_for_clients() {
-    let mut cluster = KvCluster::unstarted(&["--requirepass", "sesame", "--connections-max", "5"]);
+    let mut cluster = KvCluster::unstarted(&["--connections-max", "5"]).with_password("sesame");
     cluster.start_member(1); // PING needs no quorum
     let address = cluster.address(1, "redis");
     let open_idle_connections =

@@ -2,9 +2,13 @@
 
 use std::collections::HashMap;
 use std::ops::{Deref, DerefMut};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use quorate::runtime::{ClusterName, StoreId};
+use quorate::storage::{Identity, LogStorage};
+use quorate::transport::Incarnation;
 use quorate_tests::process::{Process, output_of};
 use quorate_tests::process_cluster::ProcessCluster;
 use quorate_tests::wait::eventually_blocking;
@@ -31,6 +35,19 @@ pub(crate) fn engine_option() -> Vec<&'static str> {
     }
 }
 
+/// Creates the log of node `id` in `data`, as a release does that accepts any `cluster` name.
+pub(crate) fn create_log(data: &Path, cluster: &str, id: u64) {
+    let identity = Identity {
+        cluster: ClusterName::new(cluster).unwrap(),
+        node: id.into(),
+        engine: selected::name(),
+        store: StoreId::default(),
+        incarnation: Incarnation(1),
+    };
+    let mut log = quorate::FileLog::open(data).unwrap();
+    log.attach(&identity).unwrap();
+}
+
 /// The IDs of the initial members.
 pub(crate) const MEMBERS: [u64; 3] = [1, 2, 3];
 /// Timeout of sockets. Generous, because the machine may be busy.
@@ -40,6 +57,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct KvCluster {
     processes: ProcessCluster,
     options: Vec<String>,
+    password: Option<String>,
 }
 
 impl Deref for KvCluster {
@@ -77,6 +95,7 @@ impl KvCluster {
         Self {
             processes,
             options: options.iter().map(|&option| option.to_owned()).collect(),
+            password: None,
         }
     }
 
@@ -201,15 +220,20 @@ impl KvCluster {
             .extend(options.iter().map(|&option| option.to_owned()));
     }
 
-    /// Returns the value of `--requirepass`.
-    pub(crate) fn password(&self) -> Option<&String> {
-        self.options
-            .iter()
-            .skip_while(|option| *option != "--requirepass")
-            .nth(1)
+    /// Makes the members that start later require `password` of Redis clients.
+    pub(crate) fn with_password(mut self, password: &str) -> Self {
+        self.write_file("requirepass", password);
+        self.add_options(&["--requirepass-file", "{dir}/requirepass"]);
+        self.password = Some(password.to_owned());
+        self
     }
 
-    /// Connects to a member, with the password of `--requirepass` if that option is set.
+    /// Returns the password of [`with_password`](Self::with_password).
+    pub(crate) const fn password(&self) -> Option<&String> {
+        self.password.as_ref()
+    }
+
+    /// Connects to a member, with the password if there is any.
     pub(crate) fn connect(&self, id: u64) -> RedisResult<Connection> {
         let user = self
             .password()

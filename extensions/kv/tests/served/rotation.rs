@@ -166,7 +166,9 @@ fn rotation_of_all_secrets_refuses_no_member() {
     let mut machines = Machines::new(3);
     (0..3).for_each(|at| machines.start(at, &[]));
     (0..3).for_each(|at| machines.write(at, "old"));
-    let mut established = machines.log_in(1, "", &secret("password", "old")).unwrap();
+    let log_in = || machines.log_in(1, "", &secret("password", "old")).unwrap();
+    let [mut outdated, mut renewed] = [log_in(), log_in()];
+    let get = |connection: &mut Connection| command(&["GET", "k"]).query::<String>(connection);
     machines.assert_accepts(1, "new", false);
     for (current, further) in [("old", Some("new")), ("new", Some("old")), ("new", None)] {
         machines.write_secrets(0, current, further);
@@ -179,11 +181,11 @@ fn rotation_of_all_secrets_refuses_no_member() {
         }
         machines.assert_accepts(1, "new", true);
         machines.assert_accepts(1, "old", further.is_some());
+        assert_eq!(get(&mut outdated).is_ok(), further.is_some());
+        assert_eq!(get(&mut renewed), Ok("v".to_owned()));
+        let auth = command(&["AUTH", &secret("password", "new")]).exec(&mut renewed);
+        assert_eq!(auth, Ok(()));
     }
-    assert_eq!(
-        command(&["GET", "k"]).query(&mut established),
-        Ok("v".to_owned())
-    );
     for log in (0..3).map(|at| machines.cluster.log(at)) {
         assert!(
             !log.contains("different secrets") && !log.contains("gossip from"),

@@ -81,15 +81,9 @@ fn status_page_with_killed_members_reports_them() {
 
 #[test]
 fn status_page_with_client_password_requires_it() {
-    let options = [
-        "--requirepass",
-        "sesame",
-        "--adminpass",
-        "open",
-        "--http",
-        "{host}:{page}",
-    ];
-    let cluster = KvCluster::unstarted(&options);
+    let options = ["--adminpass-file", "adminpass", "--http", "{host}:{page}"];
+    let cluster = KvCluster::unstarted(&options).with_password("sesame");
+    cluster.write_file("adminpass", "open");
     let visit = || {
         assert!(
             http::get(&cluster.address(1, "page"), "/health")

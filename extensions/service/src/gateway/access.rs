@@ -10,6 +10,7 @@ use quorate::client::{ClientAccess, Permission};
 use quorate::health::Condition;
 use quorate::internal::HttpAccess;
 use quorate_net::http::{Hosts, SiteRefusal, SiteRule};
+use quorate_net::internal::Grant;
 use quorate_net::{ByteStream, Socket};
 use quorate_status_page::internal::parse_authorization;
 
@@ -47,28 +48,29 @@ impl Access {
         self.policy.admit_port(PORT, address)
     }
 
-    /// Runs the TLS handshake, if the gateway has TLS.
+    /// Runs the TLS handshake, if the gateway has TLS. Also returns the grant of the client's certificate.
     pub(super) async fn secure(
         &self,
         stream: ByteStream,
-    ) -> io::Result<(Socket<ByteStream>, Caller)> {
+    ) -> io::Result<(Socket<ByteStream>, Caller, Grant)> {
         let address = stream.remote_addr();
-        let (socket, permission) = self.policy.secure(stream).await?;
+        let (socket, permission, grant) = self.policy.secure(stream).await?;
         let caller = Caller {
             address,
             has_tls: matches!(socket, Socket::Tls(_)),
             permission,
         };
-        Ok((socket, caller))
+        Ok((socket, caller, grant))
     }
 
-    /// Returns the permission of a request, if that permission includes `required`.
+    /// Returns the permission of a request, if that permission includes `required`, and the grant of
+    /// the request's secret.
     pub(super) fn authorize(
         &self,
         caller: Caller,
         request: &Request,
         required: Permission,
-    ) -> Result<Permission, GatewayError> {
+    ) -> Result<(Permission, Grant), GatewayError> {
         let refuse = |status, code, cause: &str, remedy: &str| {
             let error = GatewayError::new(status, code, cause).with_remedy(remedy);
             self.policy
@@ -108,15 +110,19 @@ impl Access {
             refuse(StatusCode::UNAUTHORIZED, code, cause, &remedy)
         };
         let mut permission = caller.permission;
+        let mut grant = Grant::default();
         // On a gateway without secrets, the header may be meant for the service's own routes.
         if self.policy.has_secrets()
             && let Some(header) = request.headers().get(AUTHORIZATION)
         {
             let secret = parse_authorization(header.as_bytes());
-            let Some(granted) = secret.and_then(|secret| self.policy.permission_of(&secret)) else {
+            let Some((granted, of_secret)) =
+                secret.and_then(|secret| self.policy.permission_of(&secret))
+            else {
                 return unauthorized("wrong_secret", "the secret of the request is not accepted");
             };
             permission = permission.max(Some(granted));
+            grant = of_secret;
         }
         match permission {
             None => unauthorized(
@@ -128,7 +134,7 @@ impl Access {
                 let remedy = format!("give it {credential}");
                 refuse(StatusCode::FORBIDDEN, "forbidden", &cause, &remedy)
             }
-            Some(granted) => Ok(granted),
+            Some(granted) => Ok((granted, grant)),
         }
     }
 }

@@ -35,6 +35,7 @@
 mod access;
 mod changes;
 mod error;
+mod guarded_body;
 pub mod http_port;
 mod idempotency;
 mod json;

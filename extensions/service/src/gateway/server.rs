@@ -21,7 +21,7 @@ use quorate::internal::caught;
 use quorate_net::ByteStream;
 use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
 use quorate_net::internal::{
-    AcceptLoop, Admission, ConnectionLimit, RequestBudget, RequestPermit, SMALL_BYTES_MAX,
+    AcceptLoop, Admission, ConnectionLimit, Grant, RequestBudget, RequestPermit, SMALL_BYTES_MAX,
 };
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -31,6 +31,7 @@ use tracing::Instrument;
 use super::PORT;
 use super::access::{Access, Caller};
 use super::error::GatewayError;
+use super::guarded_body::GuardedBody;
 use super::http_port;
 use super::idempotency::idempotency_key;
 use super::routes::{COMMANDS, required_permission};
@@ -116,7 +117,7 @@ impl Server {
             secured = timeout(self.uploads.io_timeout, self.access.secure(stream)) => secured,
             () = closing.wait() => return,
         };
-        let Ok(Ok((socket, caller))) = secured else {
+        let Ok(Ok((socket, caller, grant))) = secured else {
             return;
         };
         let limits = self.limits;
@@ -137,7 +138,9 @@ impl Server {
             );
             connection.clone().respond(request).instrument(span)
         };
-        let _ = serve_connection(socket, limits, closing, respond).await;
+        let _ = grant
+            .run(serve_connection(socket, limits, closing, respond))
+            .await;
     }
 
     /// Passes a request to its route, and converts a timeout or a panic to an error.
@@ -177,7 +180,10 @@ impl Connection {
         let required = required_permission(&request);
         let mut upload = Upload::take(&mut request, &server.uploads);
         let response = match self.prepare(&mut request, &mut upload, required).await {
-            Ok(_reserved) => server.route(request, required > Permission::Read).await,
+            Ok((_reserved, grant)) => {
+                let response = server.route(request, required > Permission::Read).await;
+                GuardedBody::wrap(response, grant)
+            }
             Err(refusal) => {
                 upload.discard().await;
                 let mut response = refusal.into_response();
@@ -190,14 +196,14 @@ impl Connection {
     }
 
     /// Authorizes a request, and completes it with its body and its extensions. Returns its share
-    /// of the budget.
+    /// of the budget, and the grant of its secret.
     async fn prepare(
         &self,
         request: &mut Request,
         upload: &mut Upload<'_>,
         required: Permission,
-    ) -> Result<RequestPermit, GatewayError> {
-        let permission = self
+    ) -> Result<(RequestPermit, Grant), GatewayError> {
+        let (permission, grant) = self
             .server
             .access
             .authorize(self.caller, request, required)?;
@@ -212,7 +218,7 @@ impl Connection {
         if let Some(address) = self.caller.address {
             extensions.insert(ConnectInfo(address));
         }
-        Ok(reserved)
+        Ok((reserved, grant))
     }
 
     /// Counts the connection against `connections_max`, and exempts it from eviction.

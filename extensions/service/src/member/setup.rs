@@ -16,6 +16,7 @@ use quorate_program::{Explanation, address};
 use crate::configs::Configs;
 use crate::credentials::{Credentials, Reloader};
 use crate::engine::DEFAULT_ENGINE;
+use crate::member::cluster_name::check_new_cluster;
 use crate::member::exposure::PlannedPort;
 use crate::member::options::MemberOptions;
 use crate::member::peer::unique_peers;
@@ -108,6 +109,7 @@ impl MemberSetup {
         let mut peers = Peers::default();
         for setup in &setups {
             setup.configs.check()?;
+            check_new_cluster(&setup.options)?;
             let listener = Tcp::listen("127.0.0.1:0").await.map_err(Explanation::new)?;
             peers.set(setup.listed_id(), listener.local_addr());
             listeners.push(listener);
@@ -141,6 +143,7 @@ impl MemberSetup {
     /// Finds invalid options before anything is written to the data directory.
     async fn check(&self) -> Result<(), Explanation> {
         self.configs.check()?;
+        check_new_cluster(&self.options)?;
         if self.options.archive.as_ref() == Some(&self.options.data) {
             return Err(
                 Explanation::new("--archive and --data name the same directory")

@@ -312,12 +312,17 @@ impl<S: Servable> Definition<S> {
                 .mut_arg("engine", engine)
         });
         let running = [settings::configurable(serve, name), dev, config];
-        let operating = commands::subcommands(name, is_on_disk);
+        // Certificates name the cluster that `serve` runs.
+        let with_cluster = |command: Command| match command.get_name() {
+            "credentials" => command.mut_arg("cluster", cluster),
+            _ => command,
+        };
+        let operating = commands::subcommands(name, is_on_disk).into_iter();
         self.root
             .clone()
             .subcommands(running.into_iter().filter(is_kept))
             .subcommands(own)
-            .subcommands(operating.into_iter().filter(is_kept))
+            .subcommands(operating.map(with_cluster).filter(is_kept))
             .subcommand_required(true)
             .arg_required_else_help(true)
             .max_term_width(100)

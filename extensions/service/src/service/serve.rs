@@ -87,8 +87,8 @@ pub(super) fn command(program: &str, is_on_disk: bool) -> Command {
         "Examples:
   The first of three initial members:
     {program} serve --id 1 --data /var/lib/{program} \\
-        --peer 1=10.0.0.1:7000,2=10.0.0.2:7000,3=10.0.0.3:7000 --secret-file members.secret \\
-        --client-listen 0.0.0.0:6400 --client-admin-secret-file operator.secret
+        --peer 1=10.0.0.1:7000,2=10.0.0.2:7000,3=10.0.0.3:7000 --secret-file member.secret \\
+        --client-listen 0.0.0.0:6400 --client-admin-secret-file admin.secret
 
   A further member, which `{program} add 4 10.0.0.4:7000` then adds:
     {program} serve --config {program}.toml --id 4 --peer-listen 0.0.0.0:7000

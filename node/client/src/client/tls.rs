@@ -1,6 +1,8 @@
 //! [`ClientTls`]: client-side TLS settings.
 
 #[cfg(test)]
+mod reload_tests;
+#[cfg(test)]
 mod tests;
 
 use std::io;
@@ -199,6 +201,11 @@ pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
         ) => "another authority has signed its certificate; give the client the certificate of that authority"
             .to_owned(),
+        Error::InvalidCertificate(problem)
+            if let Some(cause) = tls::explain_authority_as_end_entity(problem) =>
+        {
+            format!("its certificate is not accepted: {cause}")
+        }
         Error::InvalidCertificate(problem) => {
             format!(
                 "its certificate is not accepted: {problem}; give the member another certificate"

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_consensus_api::health::{Condition, Findings};
-use quorate_net::internal::{Exposure, Port, PortRule};
+use quorate_net::internal::{Changes, Exposure, Grant, Port, PortRule};
 use quorate_net::noise::{self, Accepted};
 use quorate_net::{ByteStream, Incoming, Key, RefusalLog, Secret, Socket};
 
@@ -240,8 +240,8 @@ impl ClientAccess {
         Ok(Socket::Plain(stream))
     }
 
-    /// Returns the permission that the client has without a secret, or the reason for refusing the
-    /// client.
+    /// Returns the permission that the client has without a secret and the grant of its
+    /// certificate, or the reason for refusing the client.
     #[cfg_attr(
         not(feature = "tls"),
         allow(clippy::unnecessary_wraps, reason = "TLS may be demanded")
@@ -249,16 +249,29 @@ impl ClientAccess {
     pub(crate) fn without_secret(
         &self,
         socket: &Socket<ByteStream>,
-    ) -> Result<Option<Permission>, &'static str> {
+    ) -> Result<(Option<Permission>, Grant), &'static str> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let Socket::Tls(stream) = socket else {
                 return Err(DEMANDS_TLS);
             };
-            return Ok(tls.permission(stream).max(self.anonymous_permission()));
+            let (permission, grant) = tls.permission(stream);
+            return Ok((permission.max(self.anonymous_permission()), grant));
         }
         let _ = socket;
-        Ok(self.anonymous_permission())
+        Ok((self.anonymous_permission(), Grant::default()))
+    }
+
+    /// Returns a grant that lasts while `permission` is the highest permission of `key`.
+    pub(crate) fn grant(&self, key: Key, permission: Permission) -> Grant {
+        let secrets = self.secrets.clone();
+        let changes = self.secrets.iter().map(|(_, secret)| Changes::of(secret));
+        Grant::new(changes, move || {
+            let accepting = secrets
+                .iter()
+                .filter(|(_, it)| it.accepted_keys().contains(&key));
+            accepting.map(|(granted, _)| *granted).max() == Some(permission)
+        })
     }
 
     /// Responds to a client's Noise message. Also returns the highest permission of the matching
@@ -348,12 +361,12 @@ impl HttpAccess {
     }
 
     /// Runs the TLS handshake for HTTP/1.1, if TLS is configured. Also returns the permission that
-    /// the client has without a secret. A plaintext connection is returned unchanged, so that the
-    /// caller can refuse the client with a reason.
+    /// the client has without a secret, and the grant of its certificate. A plaintext connection is
+    /// returned unchanged, so that the caller can refuse the client with a reason.
     pub async fn secure(
         &self,
         stream: ByteStream,
-    ) -> io::Result<(Socket<ByteStream>, Option<Permission>)> {
+    ) -> io::Result<(Socket<ByteStream>, Option<Permission>, Grant)> {
         let socket = match &self.0.tls {
             Some(tls) => {
                 let accepted = tls.secure_http(stream).await;
@@ -361,17 +374,17 @@ impl HttpAccess {
             }
             None => Socket::Plain(stream),
         };
-        let permission = self.0.without_secret(&socket).unwrap_or(None);
-        Ok((socket, permission))
+        let (permission, grant) = self.0.without_secret(&socket).unwrap_or_default();
+        Ok((socket, permission, grant))
     }
 
-    /// Returns the highest permission that `secret` grants. The comparison takes constant time,
+    /// Returns the highest permission of `secret`, and its grant. The comparison takes constant time,
     /// because it verifies a proof of `secret`.
-    pub fn permission_of(&self, secret: &[u8]) -> Option<Permission> {
+    pub fn permission_of(&self, secret: &[u8]) -> Option<(Permission, Grant)> {
         let key = Secret::new(secret).ok()?.proving_key();
         let proof = key.proof(quorate_net::Side::Caller, &[], &[]);
         let (permission, _) = self.0.proven(&proof, &[], &[])?;
-        Some(permission)
+        Some((permission, self.0.grant(key, permission)))
     }
 }
 

@@ -7,8 +7,9 @@ use std::io;
 
 use bytes::Buf;
 use quorate_consensus_api::GroupId;
+use quorate_net::internal::Grant;
 use quorate_net::noise::{Accepted, MESSAGE_BYTES};
-use quorate_net::{ByteStream, PROOF_BYTES, Side, Socket};
+use quorate_net::{ByteStream, Key, PROOF_BYTES, Side, Socket};
 use tokio::io::AsyncReadExt;
 
 use crate::protocol::keepalive::disable_user_timeout;
@@ -55,6 +56,8 @@ pub(crate) struct Admitted<P> {
     pub(crate) socket: Socket<ByteStream>,
     pub(crate) permission: Permission,
     pub(crate) permit: P,
+    /// Lasts while the client's credentials have `permission`.
+    pub(crate) grant: Grant,
     /// Whether the client has proven its secret as release 0.1.3 does, and nothing is encrypted.
     pub(crate) is_old: bool,
 }
@@ -97,7 +100,7 @@ pub(crate) async fn server_handshake<P>(
         read_more(stream, &mut hello, NONCE_BYTES).await?;
     }
     // The permission that anonymous access or the client's certificate grants.
-    let without_secret = match access.without_secret(stream) {
+    let (without_secret, mut grant) = match access.without_secret(stream) {
         Ok(without_secret) => without_secret,
         Err(reason) => {
             log("plaintext", "it does not use TLS; connect with TLS");
@@ -110,23 +113,21 @@ pub(crate) async fn server_handshake<P>(
         ChallengeResponse::NoSecret
     };
     let mut welcome = vec![WELCOME];
-    let is_old = matches!(response, ChallengeResponse::Mac { .. }) && !stream.uses_tls();
+    let is_old = matches!(response, ChallengeResponse::Mac(..)) && !stream.uses_tls();
     let proven = match response {
-        ChallengeResponse::Noise(
-            permission,
-            Accepted {
-                response, session, ..
-            },
-        ) => {
-            write_flushed(stream, &[&[NOISE_RESPONSE], &response[..]].concat()).await?;
-            socket = socket.encrypted(session);
+        ChallengeResponse::Noise(permission, accepted) => {
+            let response = [&[NOISE_RESPONSE], &accepted.response[..]].concat();
+            write_flushed(stream, &response).await?;
+            socket = socket.encrypted(accepted.session);
+            grant = grant.and(access.grant(accepted.key, permission));
             Some(permission)
         }
-        ChallengeResponse::Mac { permission, proof } if accepts_old_clients() => {
+        ChallengeResponse::Mac(permission, key, proof) if accepts_old_clients() => {
+            grant = grant.and(access.grant(key, permission));
             welcome.extend_from_slice(&proof);
             Some(permission)
         }
-        ChallengeResponse::Mac { .. } => {
+        ChallengeResponse::Mac(..) => {
             log("release", OLD_HANDSHAKE);
             return reject(stream, OLD_HANDSHAKE).await;
         }
@@ -172,6 +173,7 @@ pub(crate) async fn server_handshake<P>(
         socket,
         permission,
         permit,
+        grant,
         is_old,
     }))
 }
@@ -219,12 +221,9 @@ enum ChallengeResponse {
     WrongSecret,
     /// The client knows a secret that grants this permission.
     Noise(Permission, Accepted),
-    /// A client of release 0.1.3 knows a secret that grants `permission`.
-    Mac {
-        permission: Permission,
-        /// The server's own proof of that secret.
-        proof: [u8; PROOF_BYTES],
-    },
+    /// A client of release 0.1.3 knows a secret that grants this permission. The bytes are the
+    /// server's own proof of that secret.
+    Mac(Permission, Key, [u8; PROOF_BYTES]),
 }
 
 /// Sends a challenge, and verifies the client's proof if the client has a secret.
@@ -248,9 +247,9 @@ async fn challenge(
             let mut proof = [0; PROOF_BYTES];
             stream.read_exact(&mut proof).await?;
             let proven = access.proven(&proof, hello, &challenge);
-            proven.map(|(permission, key)| ChallengeResponse::Mac {
-                permission,
-                proof: key.proof(Side::Called, hello, &challenge),
+            proven.map(|(permission, key)| {
+                let proof = key.proof(Side::Called, hello, &challenge);
+                ChallengeResponse::Mac(permission, key, proof)
             })
         }
         _ => Some(ChallengeResponse::NoSecret),

@@ -415,6 +415,7 @@ impl Shared {
             socket,
             permission,
             permit: (service, _permit),
+            grant,
             is_old,
         } = admitted;
         let serve = async {
@@ -424,10 +425,11 @@ impl Shared {
             }
         };
         tokio::select! {
-            biased;
-            () = self.old_clients.track(from, || self.accepts_old_clients()), if is_old => {}
-            () = serve => {}
-        }
+                    biased;
+        () = grant.revoked() => {}
+                    () = self.old_clients.track(from, || self.accepts_old_clients()), if is_old => {}
+                    () = serve => {}
+                }
     }
 
     /// Serves a connection to the listener itself, which can only list the groups and the

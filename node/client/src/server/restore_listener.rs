@@ -17,7 +17,7 @@ use quorate_consensus_api::{
     ClusterName, Engine, Error, LogStorage, NodeId, StateMachine, StorageError,
 };
 use quorate_net::internal::{Admission, PortTask};
-use quorate_net::{ByteStream, Incoming, Reader, Writer};
+use quorate_net::{ByteStream, Incoming, Reader, Socket, Writer};
 use quorate_node::{BackupError, NewCluster, restore_backup};
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf, copy, duplex, sink};
 use tokio::net::{TcpListener, ToSocketAddrs};
@@ -299,7 +299,8 @@ async fn run_handshake(
             server_handshake(socket, cluster.as_str(), access, || false, only_group_zero)
                 .await
                 .ok()??;
-        Some((admitted.permission, admitted.socket))
+        let socket = Socket::Plain(admitted.grant.guard(admitted.socket));
+        Some((admitted.permission, socket))
     };
     let (permission, socket) = timeout(IO_TIMEOUT, handshake).await.ok()??;
     let (mut reader, writer) = socket.into_split();

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use quorate_consensus_api::TransportError;
 use quorate_consensus_api::health::Findings;
+use quorate_net::internal::Grant;
 use quorate_net::tls::{
-    self, AcceptError, AcceptPolicy, CertificateAudit, CertificateUsage, Reloadable, Source,
-    Sources,
+    self, AcceptError, AcceptPolicy, Authorities, CertificateAudit, CertificateUsage, PeerChain,
+    Reloadable, Source, Sources,
 };
 use quorate_net::{ByteStream, Socket};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
-use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
@@ -46,13 +46,8 @@ const TLS_ONLY: AcceptPolicy = AcceptPolicy {
 /// # Ok(()) }
 /// ```
 ///
-/// A certificate for the peer port also serves the client port if it names the host. With openssl,
-/// after the steps for `Tls`:
-///
-/// ```sh
-/// openssl x509 -req -in node-2.csr -CA ca.pem -CAkey ca-key.pem -days 365 -out node-2.pem -extfile <(printf \
-///     "subjectAltName=DNS:node-2.orchard.quorate,DNS:node-2.example,IP:10.0.0.2\nextendedKeyUsage=serverAuth,clientAuth\n")
-/// ```
+/// A certificate for the peer port also serves the client port if it names the host, as those of
+/// `quorate credentials DIRECTORY --cluster orders --node 1=10.0.0.1` do.
 ///
 /// To renew certificates, keep a clone and call [`reload`](Self::reload) on it. That reloads the
 /// files of all clones, including files that were added after cloning.
@@ -130,7 +125,8 @@ impl ListenerTls {
     /// not matter. Once a CA is added, clients without credentials are refused.
     ///
     /// # Errors
-    /// If the file cannot be read or has the wrong content.
+    /// If the file cannot be read or has the wrong content; or if a CA of a higher permission is, or
+    /// has signed, a CA of a lower permission, whose clients would get the higher permission.
     pub fn admit(
         self,
         permission: Permission,
@@ -176,12 +172,13 @@ impl ListenerTls {
         self.files.audit().report(findings);
     }
 
-    /// Reloads the files. New connections use the new certificates; existing connections are not
-    /// affected.
+    /// Reloads the files. New connections use the new certificates. A connection is closed if its
+    /// client's certificate no longer grants the same permission.
     ///
     /// # Errors
     /// If a file is invalid, or the certificate has expired, is not valid yet, or is not signed by
-    /// the [issuer](Self::issued_by). Nothing changes then.
+    /// the [issuer](Self::issued_by); if a file looks like the wrong file; or if the CAs overlap as
+    /// for [`admit`](Self::admit). Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         self.files.reload(|_| ())
     }
@@ -202,7 +199,8 @@ impl ListenerTls {
 
     /// Runs the TLS handshake on a connection that a custom listener has accepted. Returns the
     /// stream and the permission that the client's certificate grants, if any. Call this with a
-    /// timeout, because a client may send nothing. The client may use TLS 1.2 or 1.3.
+    /// timeout, because a client may send nothing. The client may use TLS 1.2 or 1.3. The stream
+    /// fails once a reload has changed that permission.
     ///
     /// # Errors
     /// If the client does not use TLS, or its certificate is not accepted.
@@ -214,8 +212,8 @@ impl ListenerTls {
         Option<Permission>,
     )> {
         let stream = TLS_ONLY.handshake(stream, self.custom_config()).await?;
-        let permission = self.permission(&stream);
-        Ok((stream, permission))
+        let (permission, grant) = self.permission(&stream);
+        Ok((grant.guard(stream), permission))
     }
 
     /// Runs the TLS handshake for an HTTP/1.1 listener, such as a status page. No client
@@ -270,23 +268,50 @@ impl ListenerTls {
         self.files.loaded(|loaded| loaded.custom.clone())
     }
 
-    /// Returns the highest permission that the client's certificate grants.
-    pub(crate) fn permission<S>(&self, stream: &TlsStream<S>) -> Option<Permission> {
-        let (certificate, intermediates) = stream.get_ref().1.peer_certificates()?.split_first()?;
-        let admitted = self.files.loaded(|loaded| loaded.admitted.clone());
-        let signs = |authority: &Arc<dyn ClientCertVerifier>| {
-            authority
-                .verify_client_cert(certificate, intermediates, UnixTime::now())
-                .is_ok()
+    /// Returns the highest permission that the client's certificate grants, and a grant that lasts
+    /// while the certificate has that permission.
+    pub(crate) fn permission<S>(&self, stream: &TlsStream<S>) -> (Option<Permission>, Grant) {
+        let Some(chain) = PeerChain::of(stream) else {
+            return (None, Grant::default());
         };
-        let granting = admitted.iter().filter(|(_, authority)| signs(authority));
-        granting.map(|(permission, _)| *permission).max()
+        let permission = self.files.loaded(|loaded| loaded.permission(&chain));
+        let grant = self
+            .files
+            .grant(move |loaded| loaded.permission(&chain) == permission);
+        (permission, grant)
     }
 
     /// Returns whether any client CA is configured.
     pub(crate) fn admits(&self) -> bool {
         self.files.loaded(|loaded| !loaded.admitted.is_empty())
     }
+}
+
+impl Loaded {
+    /// Returns the highest permission that `chain` grants.
+    fn permission(&self, chain: &PeerChain) -> Option<Permission> {
+        let granting = self
+            .admitted
+            .iter()
+            .filter(|(_, it)| chain.is_trusted_client(&**it));
+        granting.map(|(permission, _)| *permission).max()
+    }
+}
+
+/// Fails if the clients of an authority would get a higher permission than that authority grants.
+/// Each certificate in a file is a trust anchor, so a root beside an intermediate has that effect.
+fn refuse_overlap(files: &[(Permission, Authorities)]) -> Result<(), TransportError> {
+    for (higher, authorities) in files {
+        for (lower, others) in files.iter().filter(|(lower, _)| lower < higher) {
+            if let Some([covering, covered]) = authorities.covering(others) {
+                return Err(TransportError(format!(
+                    "{covering} lets clients {higher}, and it is or has signed {covered}, whose clients may only {lower}; \
+                     give each permission its own authority, and leave their common root out of the files"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 impl Sources for Files {
@@ -301,12 +326,15 @@ impl Sources for Files {
         }
         let mut admitted = Vec::new();
         let mut all = RootCertStore::empty();
+        let mut files = Vec::new();
         for (permission, authority) in &self.admitted {
             let remedy = "give the authority that signs the clients' certificates";
-            let authorities = audit.read_authorities(authority, remedy)?.roots;
-            all.roots.extend(authorities.roots.iter().cloned());
-            admitted.push((*permission, tls::callers(authorities, false)?));
+            let authorities = audit.read_authorities(authority, remedy)?;
+            all.roots.extend(authorities.roots.roots.iter().cloned());
+            admitted.push((*permission, tls::callers(authorities.roots.clone(), false)?));
+            files.push((*permission, authorities));
         }
+        refuse_overlap(&files)?;
         let no_client_auth = WebPkiClientVerifier::no_client_auth();
         let callers = if all.is_empty() {
             no_client_auth.clone()

@@ -9,8 +9,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use quorate_lock::lock;
 use sha2::Sha256;
 
-use crate::auth::secret_file::{SecretFile, printable_path};
-use crate::auth::{saved, secret_list};
+use crate::auth::secret_file::{SecretFile, Secrets, printable_path};
+use crate::auth::{Changes, Grant, saved, secret_list};
 
 const EMPTY: &str = "it is empty; write the password into it";
 const NOT_TEXT: &str = "it is not text; save it as UTF-8";
@@ -24,6 +24,7 @@ const SEVERAL_LINES: &str = "it has more than one line of text; is it the right 
 pub struct PasswordList {
     file: Option<PasswordFile>,
     accepted: Arc<Mutex<Accepted>>,
+    changes: Changes,
 }
 
 /// A file with passwords, and the rules for its content.
@@ -49,14 +50,11 @@ pub enum PasswordFormat {
 }
 
 /// The passwords of a list between two reloads.
-#[derive(PartialEq)]
 struct Accepted {
     /// The digest of each form in which a client may send a password.
     digests: Vec<Digest>,
     /// The number of passwords.
     count: usize,
-    /// A warning for the operator if the file looks like a mistyped list.
-    warning: Option<String>,
 }
 
 /// The digest of a password. Digests are compared in constant time.
@@ -68,10 +66,10 @@ impl PasswordList {
         let accepted = Accepted {
             digests: vec![digest(password)],
             count: 1,
-            warning: None,
         };
         Self {
             file: None,
+            changes: Changes::default(),
             accepted: Arc::new(Mutex::new(accepted)),
         }
     }
@@ -81,10 +79,13 @@ impl PasswordList {
     /// # Errors
     /// The system's error, or [`InvalidData`](io::ErrorKind::InvalidData). Both name the file.
     pub fn from_file(file: PasswordFile) -> io::Result<Self> {
-        let accepted = file.read_accepted()?;
-        accepted.log_warning();
+        let (accepted, passwords) = file.read_accepted()?;
+        if let Some(mistake) = passwords.mistake() {
+            tracing::warn!("{}: {mistake}", printable_path(&file.path));
+        }
         Ok(Self {
             file: Some(file),
+            changes: Changes::default(),
             accepted: Arc::new(Mutex::new(accepted)),
         })
     }
@@ -97,18 +98,28 @@ impl PasswordList {
     /// Reads the file again, if the passwords came from a file.
     ///
     /// # Errors
-    /// The errors of [`from_file`](Self::from_file). Nothing changes then.
+    /// The errors of [`from_file`](Self::from_file), or a new password that looks like a mistake.
+    /// Nothing changes then.
     pub fn reload(&self) -> io::Result<()> {
         let Some(file) = &self.file else {
             return Ok(());
         };
-        let reloaded = file.read_accepted()?;
-        let mut accepted = lock(&self.accepted);
-        if *accepted != reloaded {
-            reloaded.log_warning();
-            *accepted = reloaded;
+        let (reloaded, passwords) = file.read_accepted()?;
+        if let Some(mistake) = passwords.new_mistake(|password| self.matches(password)) {
+            return Err(file.invalid(mistake));
         }
+        *lock(&self.accepted) = reloaded;
+        self.changes.announce();
         Ok(())
+    }
+
+    /// Returns a grant that lasts while `given` is one of the passwords.
+    pub fn grant(&self, given: &[u8]) -> Grant {
+        let accepted = Arc::clone(&self.accepted);
+        let given = digest(given);
+        Grant::new([self.changes.clone()], move || {
+            lock(&accepted).digests.contains(&given)
+        })
     }
 
     /// Returns the number of accepted passwords.
@@ -132,14 +143,6 @@ impl fmt::Debug for PasswordList {
     }
 }
 
-impl Accepted {
-    fn log_warning(&self) {
-        if let Some(warning) = &self.warning {
-            tracing::warn!("{warning}");
-        }
-    }
-}
-
 impl PasswordFile {
     /// Reads the password that a client with this file sends: the line of the current password,
     /// with its blanks.
@@ -152,10 +155,10 @@ impl PasswordFile {
         lines.into_iter().next().ok_or_else(|| self.invalid(EMPTY))
     }
 
-    fn read_accepted(&self) -> io::Result<Accepted> {
+    fn read_accepted(&self) -> io::Result<(Accepted, Secrets)> {
         let file = SecretFile::read(&self.path, self.subject)?;
         let secrets = file.secrets();
-        let passwords: Vec<_> = iter::once(secrets.current).chain(secrets.further).collect();
+        let passwords: Vec<_> = secrets.all().collect();
         let mut digests: Vec<_> = passwords.iter().map(|password| digest(password)).collect();
         match self.format {
             PasswordFormat::Line => {
@@ -163,7 +166,7 @@ impl PasswordFile {
                 digests.extend(lines.iter().map(|line| digest(line.as_bytes())));
             }
             PasswordFormat::Bytes => {
-                if passwords.iter().any(Vec::is_empty) {
+                if passwords.iter().any(|password| password.is_empty()) {
                     return Err(self.invalid(EMPTY));
                 }
                 let (current, further) = secret_list::split(&file.bytes);
@@ -174,14 +177,8 @@ impl PasswordFile {
                 );
             }
         }
-        let warning = secrets
-            .mistake
-            .map(|mistake| format!("{}: {mistake}", printable_path(&self.path)));
-        Ok(Accepted {
-            digests,
-            count: passwords.len(),
-            warning,
-        })
+        let count = passwords.len();
+        Ok((Accepted { digests, count }, secrets))
     }
 
     fn invalid(&self, problem: &str) -> io::Error {
@@ -346,6 +343,20 @@ mod tests {
             fs::write(&file, content).unwrap();
             assert_eq!(list.clone().reload().is_ok(), is_valid);
             assert!(list.matches(b"new") && !list.matches(b"old"));
+        }
+    }
+
+    #[test]
+    fn reload_that_looks_like_mistake_keeps_passwords() {
+        for format in [Line, Bytes] {
+            let file = NamedTempFile::new().unwrap();
+            fs::write(&file, "new\naccept: old").unwrap();
+            let list = PasswordList::from_file(describe(&file, format)).unwrap();
+            for content in ["new\n#accept: old", "#new\naccept: old", "new accept: old"] {
+                fs::write(&file, content).unwrap();
+                list.reload().unwrap_err();
+                assert!(list.matches(b"new") && list.matches(b"old"), "{content}");
+            }
         }
     }
 }

@@ -9,6 +9,7 @@ use quorate_consensus_api::TransportError;
 use quorate_lock::lock;
 use sha2::{Digest, Sha256};
 
+use crate::auth::Changes;
 use crate::auth::secret_file::{SecretFile, Secrets, printable_path};
 
 /// Minimum length of a secret. A shorter secret could be brute-forced from a recorded handshake.
@@ -51,6 +52,7 @@ pub struct Secret(Arc<Shared>);
 struct Shared {
     file: Option<PathBuf>,
     keys: Mutex<Keys>,
+    changes: Changes,
 }
 
 /// The keys of a [`Secret`] between two reloads.
@@ -75,8 +77,8 @@ pub enum Side {
 }
 
 impl Secret {
-    /// Creates a secret from 16 to 4096 bytes, which must not be guessable. `openssl rand -hex 32`
-    /// generates a good secret.
+    /// Creates a secret from 16 to 4096 bytes, which must not be guessable. The command
+    /// `quorate credentials DIRECTORY` writes files with good secrets.
     ///
     /// # Errors
     /// If the secret is too short or too long.
@@ -89,11 +91,11 @@ impl Secret {
     /// with a byte order mark. The same text is the same secret in each of these encodings.
     ///
     /// # Errors
-    /// If the file cannot be read or holds no secret.
+    /// If the file cannot be read or holds no secret, or if all users of the machine can read it.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, TransportError> {
-        let (keys, warning) = Keys::read(path.as_ref())?;
-        if let Some(warning) = warning {
-            tracing::warn!("{warning}");
+        let (keys, secrets) = Keys::read(path.as_ref())?;
+        if let Some(mistake) = secrets.mistake() {
+            tracing::warn!("{}: {mistake}", printable_path(path.as_ref()));
         }
         Ok(Self::with_keys(Some(path.as_ref().to_owned()), keys))
     }
@@ -102,25 +104,30 @@ impl Secret {
         Self(Arc::new(Shared {
             file,
             keys: Mutex::new(keys),
+            changes: Changes::default(),
         }))
     }
 
-    /// Reads the file again. New connections use the new secrets; established connections stay
-    /// open.
+    /// Reads the file again. The ports close the connections of each secret that is no longer
+    /// accepted.
     ///
     /// # Errors
-    /// If the file is invalid or the secret came from memory; nothing changes then.
+    /// If the file is invalid, if a new secret looks like a mistake, such as a comment or a second
+    /// line, or if the secret came from memory. Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         let in_memory =
             || TransportError("the secret came from memory; replace it from there".to_owned());
-        let (keys, warning) = Keys::read(self.0.file.as_ref().ok_or_else(in_memory)?)?;
-        let previous = std::mem::replace(&mut *self.keys(), keys.clone());
-        // An unchanged file has had its warning already.
-        if let Some(warning) = warning
-            && previous != keys
-        {
-            tracing::warn!("{warning}");
+        let path = self.0.file.as_ref().ok_or_else(in_memory)?;
+        let (keys, secrets) = Keys::read(path)?;
+        let accepted = self.accepted_keys();
+        let is_accepted = |secret: &[u8]| Key::new(secret).is_ok_and(|key| accepted.contains(&key));
+        if let Some(mistake) = secrets.new_mistake(is_accepted) {
+            return Err(TransportError(format!(
+                "{}: {mistake}",
+                printable_path(path)
+            )));
         }
+        self.install(keys);
         Ok(())
     }
 
@@ -131,7 +138,7 @@ impl Secret {
     /// If a secret is too short or too long, or there are more than seven further secrets; nothing
     /// changes then.
     pub fn replace(&self, current: &[u8], further: &[&[u8]]) -> Result<(), TransportError> {
-        *self.keys() = Keys::new(current, further)?;
+        self.install(Keys::new(current, further)?);
         Ok(())
     }
 
@@ -179,6 +186,17 @@ impl Secret {
         Sha256::digest(purpose).into()
     }
 
+    pub(crate) fn changes(&self) -> &Changes {
+        &self.0.changes
+    }
+
+    fn install(&self, keys: Keys) {
+        let previous = std::mem::replace(&mut *self.keys(), keys.clone());
+        if previous != keys {
+            self.0.changes.announce();
+        }
+    }
+
     fn keys(&self) -> MutexGuard<'_, Keys> {
         lock(&self.0.keys)
     }
@@ -203,30 +221,22 @@ impl Keys {
         })
     }
 
-    /// Reads a file. Also returns a warning if the file looks like a mistyped list.
-    fn read(path: &Path) -> Result<(Self, Option<String>), TransportError> {
-        let name = printable_path(path);
+    /// Reads a file. Returns its keys and their secrets.
+    fn read(path: &Path) -> Result<(Self, Secrets), TransportError> {
         let file = SecretFile::read(path, "the shared secret")
             .map_err(|error| TransportError(error.to_string()))?;
-        let (keys, mistake) =
-            Self::parse(&file).map_err(|error| TransportError(format!("{name}: {error}")))?;
-        Ok((keys, mistake.map(|mistake| format!("{name}: {mistake}"))))
+        Self::parse(&file)
+            .map_err(|error| TransportError(format!("{}: {error}", printable_path(path))))
     }
 
-    /// Returns the keys of a file, and its [suspected mistake](Secrets::mistake).
-    fn parse(file: &SecretFile) -> Result<(Self, Option<&'static str>), TransportError> {
+    fn parse(file: &SecretFile) -> Result<(Self, Secrets), TransportError> {
         let mut secrets = file.secrets();
         // A binary secret may happen to decode as text that is too short.
         if secrets.further.is_empty() && Key::new(&secrets.current).is_err() {
             secrets = file.binary_secrets();
         }
-        let Secrets {
-            current,
-            further,
-            mistake,
-        } = secrets;
-        let further: Vec<&[u8]> = further.iter().map(Vec::as_slice).collect();
-        Ok((Self::new(&current, &further)?, mistake))
+        let further: Vec<&[u8]> = secrets.further.iter().map(Vec::as_slice).collect();
+        Ok((Self::new(&secrets.current, &further)?, secrets))
     }
 
     fn accepted(&self) -> impl Iterator<Item = &Key> {
@@ -238,8 +248,9 @@ impl Key {
     fn new(bytes: &[u8]) -> Result<Self, TransportError> {
         match bytes.len() {
             ..SECRET_BYTES_MIN => Err(TransportError(format!(
-                "the shared secret has {} bytes, at least {SECRET_BYTES_MIN} are needed; `openssl rand -hex 32` makes one",
-                bytes.len()
+                "the shared secret has {} bytes, at least {SECRET_BYTES_MIN} are needed; `{} credentials DIRECTORY` creates secrets",
+                bytes.len(),
+                quorate_text::program_name()
             ))),
             SECRET_BYTES_MIN..=SECRET_BYTES_MAX => {
                 let digest = Sha256::digest(bytes);
@@ -550,5 +561,38 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let error = Secret::from_file(directory.path().join("missing")).unwrap_err();
         assert!(error.to_string().contains("cannot read the shared secret"));
+    }
+
+    #[test]
+    fn reload_that_looks_like_mistake_keeps_secrets() {
+        let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(16));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, format!("{a}\naccept: {b}\naccept: {c}\n")).unwrap();
+        let secret = Secret::from_file(&file).unwrap();
+        let before = secret.accepted_keys();
+        for (content, mistake) in [
+            (format!("{a}\n#accept: {b}\n"), "no comment"),
+            (format!("{a}\naccept: {b}\n# accept: {c}\n"), "no comment"),
+            (format!("# {a}\naccept: {b}\n"), "no comment"),
+            (format!("{a} # current\n"), "no comment"),
+            (format!("{a}\n{b}\n"), "several lines"),
+            (format!("{a} accept: {b}\n"), "on a new line"),
+        ] {
+            std::fs::write(&file, &content).unwrap();
+            let error = secret.reload().unwrap_err().0;
+            assert!(error.contains(mistake), "{content}: {error}");
+            assert_eq!(secret.accepted_keys(), before);
+        }
+    }
+
+    #[test]
+    fn reload_keeps_accepting_unusual_secret_of_start() {
+        let lines = "0123456789abcdef\nfedcba9876543210";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, lines).unwrap();
+        let secret = Secret::from_file(&file).unwrap();
+        std::fs::write(&file, format!("#the newest secret\naccept: {lines}")).unwrap();
+        secret.reload().unwrap();
+        assert!(accepts(&secret, lines.as_bytes()) && accepts(&secret, b"#the newest secret"));
     }
 }

@@ -1,12 +1,17 @@
 //! [`SecretFile`]: the reader of all files with secrets or passwords.
 
 use std::path::Path;
-use std::{fs, io};
+use std::{fs, io, iter};
 
 use encoding_rs::UTF_8;
 
+use crate::auth::file_mode::require_private;
 use crate::auth::{saved, secret_list};
 use crate::printable;
+
+/// The mistake of an accepted secret with `#` before or after it.
+const COMMENT: &str =
+    "`#` begins no comment, and would become part of a secret; delete the text instead";
 
 /// The content of a file with the syntax of [`secret_list`].
 pub(crate) struct SecretFile {
@@ -18,8 +23,6 @@ pub(crate) struct SecretFile {
 pub(crate) struct Secrets {
     pub(crate) current: Vec<u8>,
     pub(crate) further: Vec<Vec<u8>>,
-    /// A warning for the operator if the file looks like a mistyped list.
-    pub(crate) mistake: Option<&'static str>,
 }
 
 impl SecretFile {
@@ -38,6 +41,8 @@ impl SecretFile {
                 &format!("{error}; correct its path or its rights"),
             )
         })?;
+        require_private(path)
+            .map_err(|problem| unreadable(io::ErrorKind::PermissionDenied, &problem))?;
         // 0.1.3 decodes such a file, so its bytes would be another secret on the other members.
         if bytes.is_ascii() && bytes.iter().take(2).any(|byte| *byte == 0) {
             return Err(unreadable(
@@ -74,12 +79,36 @@ impl Secrets {
             let secret = saved::without_bom(part.trim_ascii());
             further.push(secret.trim_ascii().to_vec());
         }
-        let mistake = secret_list::suspected_mistake(current);
         Self {
             current: current.trim_ascii().to_vec(),
             further,
-            mistake,
         }
+    }
+
+    /// Returns all secrets, beginning with the current secret.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &[u8]> {
+        iter::once(&self.current)
+            .chain(&self.further)
+            .map(Vec::as_slice)
+    }
+
+    /// Returns a warning for the operator if the file looks like a mistyped list.
+    pub(crate) fn mistake(&self) -> Option<&'static str> {
+        self.all().find_map(secret_list::suspected_mistake)
+    }
+
+    /// Returns the reason to refuse a reload. A secret that `is_accepted` already is no mistake,
+    /// because it has passed a start.
+    pub(crate) fn new_mistake(&self, is_accepted: impl Fn(&[u8]) -> bool) -> Option<&'static str> {
+        let mut added = self.all().filter(|secret| !is_accepted(secret));
+        added.find_map(|secret| {
+            let mut parts = secret.split(|byte| *byte == b'#');
+            if parts.any(|part| is_accepted(part.trim_ascii())) {
+                Some(COMMENT)
+            } else {
+                secret_list::suspected_mistake(secret)
+            }
+        })
     }
 }
 

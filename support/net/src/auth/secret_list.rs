@@ -39,14 +39,20 @@ pub fn split(content: &[u8]) -> (&[u8], Vec<&[u8]>) {
 /// mistyped list.
 pub fn suspected_mistake(secret: &[u8]) -> Option<&'static str> {
     let secret = secret.trim_ascii();
-    if secret
+    let is_text = str::from_utf8(secret).is_ok();
+    let mut later_lines = secret.split(|byte| *byte == b'\n').skip(1);
+    if is_text && later_lines.any(|line| line.trim_ascii().starts_with(b"#")) {
+        Some(
+            "a line that begins with `#` is no comment, and is taken as part of a secret; delete that line",
+        )
+    } else if secret
         .windows(MARKER.len())
         .any(|word| word.eq_ignore_ascii_case(MARKER))
     {
         Some(
             "`accept:` is taken as part of a secret; to add a further secret, put it on a new line after the current secret",
         )
-    } else if secret.contains(&b'\n') && str::from_utf8(secret).is_ok() {
+    } else if secret.contains(&b'\n') && is_text {
         Some(
             "several lines are taken as a single secret; to add a further secret, begin its line with `accept:`",
         )

@@ -10,9 +10,10 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 
+use crate::auth::file_mode::require_private;
 use crate::printable;
 use crate::tls::config::{self, Authorities, Certificate, Source};
-use crate::tls::x509;
+use crate::tls::{explain_authority_as_end_entity, x509};
 
 /// The validity periods of the certificates in a TLS configuration, and the first fault for which a
 /// peer would reject them.
@@ -26,6 +27,30 @@ pub struct CertificateAudit {
     authorities: Vec<CertificateValidity>,
     /// The first problem found, with its remedy.
     fault: Option<String>,
+    /// The end-entity certificates of `own`.
+    presented: Vec<Content>,
+    /// The sources of `authorities`.
+    trusted: Vec<Content>,
+}
+
+/// The certificates of a source, for the comparison with the next reload.
+#[derive(Clone, PartialEq, Debug)]
+struct Content {
+    location: String,
+    certificates: Vec<CertificateDer<'static>>,
+}
+
+impl Content {
+    fn remote_names(&self) -> Vec<String> {
+        self.certificates
+            .iter()
+            .flat_map(|it| x509::remote_names(it))
+            .collect()
+    }
+
+    fn has_authority(&self) -> bool {
+        !self.certificates.iter().all(|it| x509::is_end_entity(it))
+    }
 }
 
 /// The sides of a connection on which a certificate is presented.
@@ -39,6 +64,7 @@ pub enum CertificateUsage {
 
 impl CertificateAudit {
     /// Reads a certificate and its key like [`Certificate::parse`], and adds the certificate.
+    /// Refuses a key that all users of the machine can read.
     pub fn read_certificate(
         &mut self,
         certificate: &Source,
@@ -46,6 +72,14 @@ impl CertificateAudit {
         whose: &'static str,
     ) -> Result<Certificate, TransportError> {
         let parsed = Certificate::parse(&certificate.read()?, &key.read()?, whose)?;
+        if let Source::File(path) = key {
+            require_private(path).map_err(|problem| {
+                TransportError(format!(
+                    "cannot use {whose} private key {}: {problem}",
+                    location(key)
+                ))
+            })?;
+        }
         self.add_certificate(&parsed, certificate);
         Ok(parsed)
     }
@@ -53,6 +87,10 @@ impl CertificateAudit {
     /// Adds a certificate and its intermediates, which were read from `source`. Each must be valid
     /// now.
     pub fn add_certificate(&mut self, certificate: &Certificate, source: &Source) {
+        self.presented.push(Content {
+            location: location(source),
+            certificates: vec![certificate.leaf()],
+        });
         for (position, der) in certificate.chain().iter().enumerate() {
             let what = if position == 0 {
                 "the certificate".to_owned()
@@ -82,6 +120,7 @@ impl CertificateAudit {
     }
 
     fn add_authorities(&mut self, authorities: &Authorities) {
+        self.track(authorities);
         let source = &authorities.source;
         let added = authorities
             .certificates
@@ -96,6 +135,49 @@ impl CertificateAudit {
             self.fault = faults.pop();
         }
         self.authorities.extend(added);
+    }
+
+    /// Adds `authorities` only to the comparison with the next reload, and not to health checks.
+    pub fn track(&mut self, authorities: &Authorities) {
+        self.trusted.push(Content {
+            location: location(&authorities.source),
+            certificates: authorities.certificates.clone(),
+        });
+    }
+
+    /// Returns whether both audits have the same certificates.
+    pub(super) fn has_same_content(&self, other: &Self) -> bool {
+        self.presented == other.presented && self.trusted == other.trusted
+    }
+
+    /// Fails if a source looks like the wrong file, in comparison with the `previous` content.
+    pub(super) fn check_replaces(&self, previous: &Self) -> Result<(), TransportError> {
+        for (new, old) in self.trusted.iter().zip(&previous.trusted) {
+            if new != old && old.has_authority() && !new.has_authority() {
+                return Err(TransportError(format!(
+                    "there is no authority {}, only the certificate of a node or a client; give the certificate of the authority that has signed it",
+                    new.location
+                )));
+            }
+        }
+        for (new, old) in self.presented.iter().zip(&previous.presented) {
+            if new == old {
+                continue;
+            }
+            let names = new.remote_names();
+            let expected = old.remote_names();
+            // A wildcard may stand for a previous name.
+            let is_related = |name: &String| name.starts_with('*') || expected.contains(name);
+            let had_only_hosts = expected.iter().all(|name| !name.starts_with('*'));
+            if !expected.is_empty() && had_only_hosts && !names.iter().any(is_related) {
+                return Err(TransportError(format!(
+                    "the certificate {} has none of the names of the certificate in use ({}); give the certificate of this node, or restart to change all names",
+                    new.location,
+                    printable(&expected.join(", "))
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Requires that one of `authorities` has signed `certificate` for `usage`.
@@ -113,6 +195,9 @@ impl CertificateAudit {
             Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
                 "no authority {location} has signed the certificate; add its authority there first, or use another certificate"
             ),
+            Error::InvalidCertificate(problem) if let Some(cause) = explain_authority_as_end_entity(&problem) => {
+                format!("the authorities {location} do not accept the certificate: {cause}")
+            }
             error => format!("the authorities {location} do not accept the certificate: {error}; use another certificate"),
         });
     }
@@ -224,14 +309,14 @@ fn validity(der: &CertificateDer<'_>, what: &str, source: &Source) -> Option<Cer
 }
 
 /// Appends the certificate's common name to `role`, because a file may hold several certificates.
-fn named(role: &str, der: &CertificateDer<'_>) -> String {
+pub(super) fn named(role: &str, der: &CertificateDer<'_>) -> String {
     match x509::common_name(der) {
         Some(name) => format!("{role} \"{}\"", printable(&name)),
         None => role.to_owned(),
     }
 }
 
-fn location(source: &Source) -> String {
+pub(super) fn location(source: &Source) -> String {
     match source {
         Source::File(path) => format!("in {}", printable(&path.to_string_lossy())),
         Source::Memory(_) => "in memory".to_owned(),

@@ -18,7 +18,8 @@ use tokio_rustls::rustls::{
     ClientConfig, ConfigBuilder, Error, RootCertStore, ServerConfig, WantsVerifier,
 };
 
-use crate::tls::pem;
+use crate::tls::audit::{location, named};
+use crate::tls::{pem, x509};
 
 /// The source of a certificate or a key in PEM or DER format.
 #[derive(Clone)]
@@ -86,6 +87,16 @@ impl Certificate {
     ) -> Result<Self, TransportError> {
         let chain = pem::certificates(certificate, &format!("{whose} certificate"))?;
         let key = pem::private_key(key, &format!("{whose} private key"))?;
+        if provider()
+            .key_provider
+            .load_private_key(key.clone_key())
+            .is_err()
+        {
+            return Err(TransportError(format!(
+                "{whose} private key is damaged or has an unsupported type, such as RSA-PSS or RSA with fewer than 2048 bits; \
+                 use ECDSA with P-256 or P-384, Ed25519, or RSA with 2048 to 8192 bits"
+            )));
+        }
         Ok(Self { chain, key, whose })
     }
 
@@ -189,6 +200,25 @@ impl Authorities {
             source: source.clone(),
         })
     }
+
+    /// Returns an authority of `others` that one of these authorities is or has signed, after that
+    /// authority of these. Both are named for a message. These authorities then also accept all
+    /// certificates of the other authority.
+    pub fn covering(&self, others: &Self) -> Option<[String; 2]> {
+        self.certificates.iter().find_map(|own| {
+            let mut candidates = others.certificates.iter();
+            let covered = candidates.find(|other| x509::is_or_has_signed(own, other))?;
+            Some([self.describe(own), others.describe(covered)])
+        })
+    }
+
+    fn describe(&self, certificate: &CertificateDer<'_>) -> String {
+        format!(
+            "{} {}",
+            named("the authority", certificate),
+            location(&self.source)
+        )
+    }
 }
 
 /// Parses CA certificates in memory into a trust store, like [`Authorities::read`].
@@ -260,4 +290,63 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 fn error_with_remedy(what: &str, error: &dyn Display, remedy: &str) -> TransportError {
     TransportError(format!("{what}: {error}; {remedy}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_test_base::authority::Authority;
+
+    use super::*;
+
+    /// An RSA key of 1024 bits that protects nothing.
+    const SHORT_KEY: &str = "\
+-----BEGIN PRIVATE KEY-----
+MIICdwIBADANBgkqhkiG9w0BAQEFAASCAmEwggJdAgEAAoGBAN5rGLVFeNU7IPGa
+86Cf3XEjYRxeVx6jjTZBwbEZqQcUbSkSm+bUMNRGF45FDw+DfVB0DUzMrQOmR2lH
+BA6SLu/vYys80EhfriLOw6HTgmB2XpCGc82/DjLn5OaqZr1zyWB/bN73rNNtV3Nm
+TrAXMWMPJSqQTDSNcVOS6Krj6Wa9AgMBAAECgYBuGsBJhFGz5SiC0j1Gx7z8tBHv
+1Df2f+p48IZtIJHPYmpDieXJmENv4h7pHAC/ok0X1ct7uFrx0o/JaxF0ESPQUK8n
+TDZubWDcvJR7hcb/yuwHXU7ys9gp8Id6n5FL8ZALCOY9O1RlME7t7DdwmoOoEAhd
+9Wc0flBGMErwVCdjgQJBAPu7lifSZL/n5yoZCJLRYwyNhE5zgbmICYqxUv2p2Sna
+WFBSUpDgwouq6MSDzjFIjUFSXmxqvSEPza7MNiqJQ90CQQDiMEw/U+zLcIXKCw/5
+nXq8LIPjLEmyCHCUo3+LiL7dMPRe6WNRWFgE47hFYYS7coAxEe51elG7pT7WkdF4
+rnBhAkBkv2XQGDc0SubMhWpWADEpE/ZQw4+2pkhTVrbFSNXeF0HjG59p1lpmNYel
+Jq8+MDBAZWve7jU1ZzLFc3t2OKuNAkEAyl/mSJ8BdgCGZADD2VWyc9zsX/zHLzhn
+6kXjH2hJRUTA0I7HIwgFMNLCk6kuBjzrP3xIu+mmaVrvPzIWloCU4QJBALX8jxBB
+ZgJtgckPuDlV6A0bKDfFkzGlzSECOUWjma0X2P5KNpRre1aEQJwBg5F+/EFbU4Sk
+OvhjHkTecWj+P0Q=
+-----END PRIVATE KEY-----
+";
+
+    #[test]
+    fn unsupported_key_and_foreign_key_have_their_own_errors() {
+        let [[certificate, _], [_, foreign]] = [(); 2].map(|()| Authority::default().issue(&["a"]));
+        for (key, cause) in [
+            (SHORT_KEY.as_bytes(), "unsupported type"),
+            (&foreign, "do not fit"),
+        ] {
+            let parsed = Certificate::parse(&certificate, key, "its");
+            let built =
+                parsed.and_then(|it| it.server(WebPkiClientVerifier::no_client_auth(), b"a"));
+            let error = built.unwrap_err().0;
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn private_key_that_all_users_can_read_is_refused() {
+        use std::fs::Permissions;
+        use std::os::unix::fs::PermissionsExt;
+
+        let [certificate, key] = Authority::default().issue(&["a"]);
+        let file = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+        fs::write(&file, key).unwrap();
+        for (mode, is_valid) in [(0o640, true), (0o644, false)] {
+            fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();
+            let mut audit = crate::tls::CertificateAudit::default();
+            let read = audit.read_certificate(&certificate[..].into(), &file.path().into(), "its");
+            assert_eq!(read.is_ok(), is_valid, "{read:?}");
+        }
+    }
 }

@@ -7,6 +7,26 @@ use tokio_rustls::rustls::{AlertDescription, CertificateError, Error};
 /// The remedy for a certificate outside of its validity period.
 const RENEW: &str = "renew that certificate and reload it, or correct the clocks";
 
+/// The cause and the remedy for the certificate of an authority in place of a node's or a client's.
+const AUTHORITY_AS_END_ENTITY: &str = "it is the certificate of an authority (CA:TRUE), as many self-signed certificates are; use a certificate with CA:FALSE, such as those of the command `credentials`";
+
+/// Returns the cause and the remedy if a side has presented the certificate of an authority as its
+/// own.
+pub fn explain_authority_as_end_entity(error: &CertificateError) -> Option<&'static str> {
+    is_authority_as_end_entity(error).then_some(AUTHORITY_AS_END_ENTITY)
+}
+
+/// rustls has no variant for this error, and passes on the error of webpki.
+fn is_authority_as_end_entity(error: &CertificateError) -> bool {
+    let CertificateError::Other(cause) = error else {
+        return false;
+    };
+    matches!(
+        cause.0.downcast_ref(),
+        Some(webpki::Error::CaUsedAsEndEntity)
+    )
+}
+
 /// Returns the remedy for a certificate that the other side of a connection has rejected with
 /// `alert`.
 pub fn remedy_for_alert(alert: AlertDescription) -> &'static str {
@@ -25,6 +45,7 @@ pub fn remedy_for_certificate(error: &CertificateError) -> &'static str {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     match error {
         Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. } => RENEW,
+        _ if is_authority_as_end_entity(error) => AUTHORITY_AS_END_ENTITY,
         _ => {
             "the caller must present a certificate for client authentication that a trusted authority has signed"
         }

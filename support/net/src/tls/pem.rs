@@ -9,9 +9,9 @@ use tokio_rustls::rustls::server::ParsedCertificate;
 use crate::tls::config::provider;
 
 /// The remedy when a certificate is expected.
-const GIVE_CERTIFICATE: &str = "give the whole file that begins with -----BEGIN CERTIFICATE-----, in UTF-8 and with its line breaks; `openssl pkcs12` and `openssl pkcs7` convert a bundle";
+const GIVE_CERTIFICATE: &str = "give the whole file that begins with -----BEGIN CERTIFICATE-----, in UTF-8 and with its line breaks; export a bundle in PKCS#12 or PKCS#7 as PEM first";
 /// The remedy when a private key is expected.
-const GIVE_KEY: &str = "give the whole file that begins with -----BEGIN PRIVATE KEY-----, in UTF-8 and with its line breaks; `openssl pkey -in FILE -out NEW_FILE` removes a password";
+const GIVE_KEY: &str = "give the whole file that begins with -----BEGIN PRIVATE KEY-----, in UTF-8 and with its line breaks; export a key with a password without that password first";
 
 /// Parses all certificates in a file. `what` names the file in errors.
 ///

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, Weak};
 use quorate_consensus_api::TransportError;
 use quorate_lock::lock;
 
+use crate::auth::{Changes, Grant};
 use crate::tls::audit::CertificateAudit;
 
 /// The inputs of a TLS configuration, such as certificate files.
@@ -49,6 +50,8 @@ type SharedEntry<S> = Mutex<Entry<S>>;
 pub struct Reloadable<S: Sources> {
     current: Arc<SharedEntry<S>>,
     family: Arc<Mutex<Vec<Weak<SharedEntry<S>>>>>,
+    /// The changes of the certificates in the family.
+    changes: Changes,
 }
 
 impl<S: Sources> Reloadable<S> {
@@ -58,6 +61,7 @@ impl<S: Sources> Reloadable<S> {
         Ok(Self {
             family: Arc::new(Mutex::new(vec![Arc::downgrade(&current)])),
             current,
+            changes: Changes::default(),
         })
     }
 
@@ -69,6 +73,7 @@ impl<S: Sources> Reloadable<S> {
         let Self {
             current: before,
             family,
+            changes,
         } = self;
         drop(before); // leaves the family, unless a clone exists
         {
@@ -76,11 +81,15 @@ impl<S: Sources> Reloadable<S> {
             family.retain(|entry| entry.strong_count() > 0);
             family.push(Arc::downgrade(&current));
         }
-        Ok(Self { current, family })
+        Ok(Self {
+            current,
+            family,
+            changes,
+        })
     }
 
     /// Applies `change` to the sources of the whole family and reloads them. If any source is
-    /// invalid or fails its audit, nothing changes.
+    /// invalid, fails its audit or looks like the wrong file, nothing changes.
     pub fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
         let family: Vec<_> = lock(&self.family)
             .iter()
@@ -92,12 +101,35 @@ impl<S: Sources> Reloadable<S> {
             change(&mut sources);
             let next = Entry::load(sources)?;
             next.audit.check()?;
+            next.audit.check_replaces(&lock(entry).audit)?;
             renewed.push(next);
         }
+        let mut has_changed = false;
         for (entry, renewed) in family.iter().zip(renewed) {
-            *lock(entry) = renewed;
+            let mut entry = lock(entry);
+            has_changed |= !renewed.audit.has_same_content(&entry.audit);
+            *entry = renewed;
+        }
+        // A port may reload for each connection, and each grant verifies signatures.
+        if has_changed {
+            self.changes.announce();
         }
         Ok(())
+    }
+
+    /// Returns the changes of the certificates.
+    pub fn changes(&self) -> Changes {
+        self.changes.clone()
+    }
+
+    /// Returns a grant that lasts while `holds` returns true for the loaded configuration.
+    pub fn grant(&self, holds: impl Fn(&S::Loaded) -> bool + Send + Sync + 'static) -> Grant
+    where
+        S: Send + 'static,
+        S::Loaded: Send,
+    {
+        let files = self.clone();
+        Grant::new([self.changes()], move || files.loaded(&holds))
     }
 
     /// Calls `pick` with the loaded configuration.

@@ -1,13 +1,15 @@
-//! Extracts the fields of a certificate that rustls does not expose: the common name and the
-//! validity period (RFC 5280).
-//!
-//! No signature is verified here.
+//! Extracts the fields of a certificate that rustls does not expose: its names, its validity
+//! period and its issuer (RFC 5280).
+
+use std::net::IpAddr;
 
 use jiff::Timestamp;
 use quorate_consensus_api::LogTime;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::nom::Parser;
-use x509_parser::prelude::{ASN1Time, X509Certificate, X509CertificateParser};
+use x509_parser::prelude::{ASN1Time, GeneralName, X509Certificate, X509CertificateParser};
+
+use crate::tls::config::provider;
 
 /// Returns the common name in a certificate's subject. If there are several, returns the last.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
@@ -25,6 +27,60 @@ pub(crate) fn validity(certificate: &[u8]) -> Option<(LogTime, LogTime)> {
     let log_time = |time: ASN1Time| LogTime(u64::try_from(time.timestamp()).unwrap_or(0) * 1000);
     let period = certificate.validity();
     Some((log_time(period.not_before), log_time(period.not_after)))
+}
+
+/// Returns the host names and IP addresses of a certificate, except those of loopback.
+pub(crate) fn remote_names(certificate: &[u8]) -> Vec<String> {
+    let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else {
+        return Vec::new();
+    };
+    let Ok(Some(names)) = certificate.subject_alternative_name() else {
+        return Vec::new();
+    };
+    let remote = names
+        .value
+        .general_names
+        .iter()
+        .filter_map(|name| match *name {
+            GeneralName::DNSName(name) => {
+                Some(name.to_ascii_lowercase()).filter(|it| it != "localhost")
+            }
+            GeneralName::IPAddress(bytes) => {
+                let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+                let address = v4.or(<[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?;
+                (!address.is_loopback()).then(|| address.to_string())
+            }
+            _ => None,
+        });
+    remote.collect()
+}
+
+/// Returns whether a certificate is only that of a node or a client: it is no authority, and
+/// another certificate has signed it.
+pub(crate) fn is_end_entity(certificate: &[u8]) -> bool {
+    x509_parser::parse_x509_certificate(certificate)
+        .is_ok_and(|(_, it)| !it.is_ca() && it.subject().as_raw() != it.issuer().as_raw())
+}
+
+/// Returns whether `authority` has the name and the key of `certificate`, or has signed it.
+pub(crate) fn is_or_has_signed(authority: &[u8], certificate: &[u8]) -> bool {
+    let (Some(authority), Some(certificate)) = (parse(authority), parse(certificate)) else {
+        return false;
+    };
+    let name = authority.subject().as_raw();
+    let key = authority.public_key();
+    if name == certificate.subject().as_raw() && key.raw == certificate.public_key().raw {
+        return true;
+    }
+    let signed = certificate.tbs_certificate.as_ref();
+    let signature = &certificate.signature_value.data;
+    let algorithms = provider().signature_verification_algorithms.all;
+    name == certificate.issuer().as_raw()
+        && algorithms.iter().any(|algorithm| {
+            algorithm
+                .verify_signature(&key.subject_public_key.data, signed, signature)
+                .is_ok()
+        })
 }
 
 /// Formats a time such as `2030-01-31 23:59:59 UTC`.

@@ -6,7 +6,7 @@ use redis::{Cmd, Connection, Value, cmd};
 use super::group::Group;
 use super::{Operator, STALE_MEMBER, System};
 use crate::cluster::{
-    CLIENT_PORT, NemesisCluster, PEER_PORT, SECRET_FILE, address, address_list, data,
+    CLIENT_PORT, NemesisCluster, PEER_PORT, SECRET, SECRET_FILE, address, address_list, data,
 };
 use crate::options::Engine;
 use crate::workloads::Workload;
@@ -14,7 +14,6 @@ use crate::workloads::counters::Counters;
 use crate::workloads::store::{Action, Failure, REQUEST_TIMEOUT, Step, Store, is_read_only};
 
 const REDIS_PORT: u16 = 6379;
-const PASSWORD: &str = "password";
 
 pub(super) struct Kv<'a> {
     group: Group<'a>,
@@ -30,7 +29,7 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
     format!(
         "quorate-kv {subcommand} --engine {engine} --id {id} --data {data} --listen {redis} --client-listen {client} \
          --peer-listen {peer} --peer {peers} --secret-file {SECRET_FILE} --client-admin-secret-file {SECRET_FILE} \
-         --requirepass {PASSWORD} --plaintext-passwords --election-timeout-ms 1000"
+         --requirepass-file {SECRET_FILE} --plaintext-passwords --election-timeout-ms 1000"
     )
 }
 
@@ -73,7 +72,7 @@ impl System for Kv<'_> {
 
 fn connect(member: u64) -> Result<Connection> {
     let client = redis::Client::open(format!(
-        "redis://:{PASSWORD}@{}/",
+        "redis://:{SECRET}@{}/",
         address(member, REDIS_PORT)
     ))?;
     let connection = client.get_connection_with_timeout(REQUEST_TIMEOUT)?;

@@ -133,7 +133,7 @@ async fn archiver_outlives_hangup_and_rotation_of_secret() {
     eventually("the reload", async || count("following") == 2).await;
 
     let rotated = "the next secret of operators";
-    fs::write(&secret_file, rotated).unwrap();
+    quorate_tests::files::write_private(&secret_file, rotated);
     listeners.remove(0).close().await;
     let access =
         ClientAccess::default().secret(Permission::Administer, Secret::new(rotated).unwrap());

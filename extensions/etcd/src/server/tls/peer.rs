@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use quorate::transport::TransportError;
 use quorate_consensus_api::health::Findings;
-use quorate_net::tls::{CertificateAudit, CertificateUsage, Reloadable, Sources, caller};
-use quorate_net::{ByteStream, RefusalLog};
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::pki_types::ServerName;
+use quorate_net::tls::{
+    CertificateAudit, CertificateUsage, PeerChain, Reloadable, Sources, caller,
+};
+use quorate_net::{ByteStream, RefusalLog, Socket};
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::verifier::{self, Verifier};
 use super::{TlsConfig, policy, read_certificate};
@@ -65,6 +67,11 @@ struct Files(PeerTlsConfig);
 struct Loaded {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    /// The certificate that `client` presents.
+    identity: CertificateDer<'static>,
+    /// The verifiers of `server` and of `client`, to check their connections again after a reload.
+    callers: Arc<Verifier>,
+    dialled: Arc<Verifier>,
     /// Whether the member's certificate is itself one of the trusted authorities.
     is_own_authority: bool,
 }
@@ -111,7 +118,8 @@ impl PeerTls {
         ))
     }
 
-    /// Reads the files again. New connections use the new certificates.
+    /// Reads the files again. The transport moves its connections to a new certificate, and those
+    /// of certificates that are no longer trusted fail.
     ///
     /// # Errors
     /// If a file is invalid, or a certificate is not usable. Nothing changes then.
@@ -137,6 +145,13 @@ impl PeerTls {
     pub async fn accept(&self, stream: ByteStream, is_optional: bool) -> io::Result<ByteStream> {
         let config = || self.0.files.loaded(|loaded| loaded.server.clone());
         match policy(is_optional).accept(stream, config).await {
+            Ok(Socket::Tls(stream)) if let Some(chain) = PeerChain::of(&stream) => {
+                let grant = self
+                    .0
+                    .files
+                    .grant(move |it| it.callers.trusts_caller(&chain));
+                Ok(ByteStream::new(grant.guard(stream)))
+            }
             Ok(socket) => Ok(socket.into()),
             Err(error) => Err(self.0.refusals.record_accept(error)),
         }
@@ -148,13 +163,28 @@ impl PeerTls {
     /// If the handshake fails.
     pub async fn connect(&self, stream: ByteStream, host: &str) -> io::Result<ByteStream> {
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let config = self.0.files.loaded(|loaded| loaded.client.clone());
+        let (config, own) = self
+            .0
+            .files
+            .loaded(|it| (it.client.clone(), it.identity.clone()));
         let connected = TlsConnector::from(config).connect(host, stream).await;
-        connected.map(ByteStream::new).map_err(|error| {
+        let stream = connected.map_err(|error| {
             let reason =
                 verifier::explain(&error).map_or_else(|| error.to_string(), |(_, reason)| reason);
             io::Error::new(error.kind(), format!("the TLS handshake failed: {reason}"))
-        })
+        })?;
+        let stream = TlsStream::from(stream);
+        let chain = PeerChain::of(&stream);
+        let mut stream = ByteStream::new(stream);
+        // The transport's dialer replaces the connection once this grant is revoked.
+        let grant = self.0.files.grant(move |it| {
+            it.identity == own
+                && chain
+                    .as_ref()
+                    .is_none_or(|chain| it.dialled.trusts_dialled(chain))
+        });
+        grant.attach_to(&mut stream);
+        Ok(stream)
     }
 }
 
@@ -183,12 +213,16 @@ impl Sources for Files {
         // The audit covers only the authorities of the port.
         let unaudited = &mut CertificateAudit::default();
         let dialled = Verifier::read(port, dialled_authority.as_deref(), unaudited)?;
+        dialled.track(audit);
         Arc::make_mut(&mut client)
             .dangerous()
-            .set_certificate_verifier(dialled);
+            .set_certificate_verifier(dialled.clone());
         Ok(Loaded {
-            server: certificate.server(callers, PROTOCOL)?,
+            server: certificate.server(callers.clone(), PROTOCOL)?,
             client,
+            identity: identity.leaf(),
+            callers,
+            dialled,
             is_own_authority,
         })
     }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use quorate::transport::TransportError;
 use quorate_net::tls::{
-    Authorities, Certificate, CertificateAudit, CertificateUsage, callers, common_name, is_current,
+    Authorities, Certificate, CertificateAudit, CertificateUsage, PeerChain, callers, common_name,
+    is_current,
 };
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -25,8 +26,8 @@ use tokio_rustls::rustls::{
 use super::TlsConfig;
 
 /// The remedy for a certificate of X.509 version 1, which rustls does not parse.
-pub(super) const VERSION_1: &str = "has X.509 version 1, which is not supported; sign the same request again with an extension, as in \
-    `openssl x509 -req ... -extfile <(echo basicConstraints=CA:FALSE)`";
+pub(super) const VERSION_1: &str = "has X.509 version 1, which is not supported; sign the same request again with an extension, such as \
+    basicConstraints=CA:FALSE, or create certificates with `quorate-etcd credentials`";
 
 /// Accepts a certificate that an authority has signed or that is itself an authority, if it has an
 /// allowed name.
@@ -103,6 +104,32 @@ impl Verifier {
         {
             audit.require_issuer(certificate, usage, &trust.authorities);
         }
+    }
+
+    /// Adds the authorities to the comparison of `audit` with the next reload.
+    pub(super) fn track(&self, audit: &mut CertificateAudit) {
+        if let Some(trust) = &self.trust {
+            audit.track(&trust.authorities);
+        }
+    }
+
+    /// Returns whether the authorities still accept the `chain` of a caller. A reload cannot change
+    /// the allowed names.
+    pub(super) fn trusts_caller(&self, chain: &PeerChain) -> bool {
+        self.trusts(chain, |trust| chain.is_trusted_client(&*trust.clients))
+    }
+
+    /// Returns whether the authorities still accept the `chain` of a dialled member.
+    pub(super) fn trusts_dialled(&self, chain: &PeerChain) -> bool {
+        self.trusts(chain, |trust| {
+            chain.is_trusted_server(&trust.authorities.roots)
+        })
+    }
+
+    fn trusts(&self, chain: &PeerChain, has_signed: impl FnOnce(&Trust) -> bool) -> bool {
+        self.trust.as_ref().is_none_or(|trust| {
+            trust.authorities.certificates.contains(&chain.leaf) || has_signed(trust)
+        })
     }
 
     fn check_names(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
@@ -273,7 +300,7 @@ wfyRLDAKBggqhkjOPQQDAgNHADBEAiAhd5yrmRXPhWsUP4/5sQIQyAatVgTKlsOH
             explain(&io::Error::other(error))
                 .unwrap()
                 .1
-                .contains("-extfile")
+                .contains("basicConstraints=CA:FALSE")
         );
     }
 }

@@ -14,7 +14,7 @@ fn machines_with_backup() -> Machines {
     let mut machines = Machines::new();
     let [secret, backup] =
         ["secret", "backup"].map(|name| machines.path(name).to_str().unwrap().to_owned());
-    fs::write(&secret, "secret of the operators").unwrap();
+    quorate_tests::files::write_private(&secret, "secret of the operators");
     let peer = format!("1={}", machines.address(0, "peer"));
     machines.start_plain(
         0,

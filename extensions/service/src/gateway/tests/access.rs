@@ -4,7 +4,11 @@ use std::fs;
 
 use quorate::client::{ClientAccess, ListenerTls, Permission, Secret};
 use quorate_net::tls::{Certificate, authorities, caller};
+use quorate_test_base::captured_log::CapturedLog;
 use quorate_tests::authority::Authority;
+use quorate_tests::wait::Wait;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::fixture::{Member, Reply, Setup, exchange, request};
@@ -69,6 +73,47 @@ async fn reloaded_secret_file_takes_effect_at_next_request() {
     secret.reload().unwrap();
     assert_eq!(add(&member, &bearer(WRITER)).await.status, 401);
     assert_eq!(add(&member, &bearer(NEXT)).await.total(), 3);
+}
+
+#[tokio::test]
+async fn change_stream_ends_only_if_its_secret_is_removed() {
+    let secret = Secret::new(WRITER).unwrap();
+    secret
+        .replace(WRITER.as_bytes(), &[NEXT.as_bytes()])
+        .unwrap();
+    let member = start(ClientAccess::default().secret(Permission::Write, secret.clone())).await;
+    let mut removed = member.changes_with("", &bearer(WRITER)).await;
+    let mut kept = member.changes_with("", &bearer(NEXT)).await;
+    secret.replace(NEXT.as_bytes(), &[]).unwrap();
+    add(&member, &bearer(NEXT)).await.total();
+    assert_eq!(kept.next_event().await["command"]["Add"], 1);
+    assert!(removed.next_event().await.is_null());
+}
+
+#[tokio::test]
+async fn connection_of_removed_authority_is_closed() {
+    let [servers, clients] = ["servers", "clients"].map(Authority::named);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, clients.pem()).unwrap();
+    let [certificate, key] = servers.issue(&["localhost"]);
+    let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
+    let tls = tls.admit(Permission::Write, &file).unwrap();
+    let member = start(ClientAccess::default().tls(tls.clone())).await;
+    let [certificate, key] = clients.issue(&["client"]);
+    let identity = Certificate::parse(&certificate, &key, "the client's").unwrap();
+    let trusted = authorities(&servers.pem(), "").unwrap();
+    let connector = TlsConnector::from(caller(trusted, Some(&identity), b"http/1.1").unwrap());
+    let socket = connector.connect("localhost".try_into().unwrap(), member.connect().await);
+    let mut socket = socket.await.unwrap();
+    let request = b"GET /v1/changes HTTP/1.0\r\n\r\n";
+    socket.write_all(request).await.unwrap();
+    let mut status = [0; 12];
+    socket.read_exact(&mut status).await.unwrap();
+    assert!(status.ends_with(b" 200"));
+    fs::write(&file, servers.pem()).unwrap();
+    tls.reload().unwrap();
+    let ended = timeout(Wait::DEFAULT.timeout, copy(&mut socket, &mut sink())).await;
+    assert!(ended.is_ok(), "the stream stays open");
 }
 
 #[tokio::test]

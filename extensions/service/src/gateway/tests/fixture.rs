@@ -246,8 +246,13 @@ impl Member {
 
     /// Opens a change stream. With HTTP/1.0, its lines are not divided into chunks.
     pub(super) async fn changes(&self, parameters: &str) -> Lines {
+        self.changes_with(parameters, "").await
+    }
+
+    /// Opens the change stream with further `headers`.
+    pub(super) async fn changes_with(&self, parameters: &str, headers: &str) -> Lines {
         let mut socket = self.connect().await;
-        let request = format!("GET /v1/changes{parameters} HTTP/1.0\r\n\r\n");
+        let request = format!("GET /v1/changes{parameters} HTTP/1.0\r\n{headers}\r\n");
         socket.write_all(request.as_bytes()).await.unwrap();
         Lines {
             head: read_head(&mut socket).await,

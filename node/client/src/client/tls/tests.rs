@@ -211,7 +211,7 @@ async fn reloaded_certificates_apply_to_new_connections() {
     let save = |authority: &Authority| {
         let [certificate_pem, key_pem] = authority.issue(&["127.0.0.1"]);
         std::fs::write(&certificate, certificate_pem).unwrap();
-        std::fs::write(&key, key_pem).unwrap();
+        quorate_test_base::files::write_private(&key, key_pem);
         std::fs::write(&ca, authority.pem()).unwrap();
     };
     save(&old);
@@ -256,7 +256,7 @@ async fn reload_on_clone_updates_derived_settings() {
     let save = |authority: &Authority| {
         let [certificate_pem, key_pem] = authority.issue(&["somebody"]);
         std::fs::write(&certificate, certificate_pem).unwrap();
-        std::fs::write(&key, key_pem).unwrap();
+        quorate_test_base::files::write_private(&key, key_pem);
     };
     let listener_clone = listener_tls(&cluster_ca, &["127.0.0.1"]);
     let tls = listener_clone
