@@ -105,31 +105,41 @@ fn has_injected_name(name: &str) -> bool {
 }
 
 fn refuse_near_miss(name: &str, prefix: &str, known: &[String]) -> Result<(), String> {
-    let normal = name.to_ascii_uppercase().replace(['-', '.'], "_");
+    let normal = normalized(name);
     let rest = normal
         .strip_prefix(prefix)
         .or_else(|| normal.strip_prefix("QUORATE_")?.strip_prefix(prefix));
-    let Some(given) = rest.map(words) else {
+    let names = known.iter().filter_map(|name| name.strip_prefix(prefix));
+    let meant = rest.map_or_default(|rest| near_names(rest, names));
+    if meant.is_empty() {
         return Ok(());
-    };
-    let settings: Vec<_> = known
-        .iter()
-        .filter_map(|setting| Some((setting.as_str(), words(setting.strip_prefix(prefix)?))))
-        .collect();
+    }
+    let meant: Vec<_> = meant.iter().map(|name| format!("{prefix}{name}")).collect();
+    Err(format!(
+        "{name} is no setting; did you mean {}? If it has another purpose, rename or unset it",
+        meant.join(" or ")
+    ))
+}
+
+/// Returns the closest of the `known` names, if `name` is nearly one of them. The names have no
+/// prefix, and may also be the keys of a file.
+pub fn near_names<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
+    let name = normalized(name);
+    let given = words(&name);
+    let known: Vec<_> = known.into_iter().map(|it| (it, normalized(it))).collect();
+    let settings: Vec<_> = known.iter().map(|(it, name)| (*it, words(name))).collect();
     let is_term = |word: &str| settings.iter().any(|(_, words)| words.contains(&word));
     let distances: Vec<_> = settings
         .iter()
         .filter_map(|(setting, words)| Some((distance(&given, words, is_term)?, *setting)))
         .collect();
-    let Some((least, _)) = distances.iter().min() else {
-        return Ok(());
-    };
-    let closest = distances.iter().filter(|(distance, _)| distance == least);
-    let meant: Vec<_> = closest.map(|(_, setting)| *setting).collect();
-    Err(format!(
-        "{name} is no setting; did you mean {}? If it has another purpose, rename or unset it",
-        meant.join(" or ")
-    ))
+    let least = distances.iter().map(|(distance, _)| *distance).min();
+    let closest = distances.iter().filter(|(it, _)| Some(*it) == least);
+    closest.map(|(_, setting)| *setting).collect()
+}
+
+fn normalized(name: &str) -> String {
+    name.to_ascii_uppercase().replace(['-', '.'], "_")
 }
 
 /// The difference between two similar names, from the smallest.

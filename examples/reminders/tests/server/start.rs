@@ -52,6 +52,23 @@ fn dev_with_overlapping_ports_names_its_own_flags() {
 }
 
 #[test]
+fn dev_refuses_variables_that_it_would_ignore() {
+    let process = ProcessCluster::default();
+    for (variable, expected) in [
+        ("REMINDERS_CLIENT_SECRET", "REMINDERS_CLIENT_SECRET_FILE?"),
+        (
+            "REMINDERS_CLIENT_SECRET_FILE",
+            "only the subcommand `serve`",
+        ),
+    ] {
+        // The overlapping ports end a start that has accepted the variable.
+        let mut dev = process.command_for(1, PROGRAM, "dev --client-port 8000");
+        let message = output_of(dev.env(variable, "a")).unwrap_err();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
 fn discovery_runs_restored_database() {
     let mut process = ProcessCluster::default();
     process.write_file("operator.secret", "the secret of the operators");

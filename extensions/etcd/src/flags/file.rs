@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::slice;
 
 use quorate_program::Explanation;
+use quorate_program::variables::near_names;
 use yaml_rust2::{Yaml, YamlLoader};
 
 use super::table::{self, Entry};
@@ -78,32 +79,50 @@ impl Flags {
             let place = format!("{key} in {path}");
             if let Some((_, keys)) = SECTIONS.iter().find(|(section, _)| *section == key) {
                 for (inner, value) in pairs(value, &place)? {
+                    let place = format!("{key}.{inner} in {path}");
                     let flag = keys.iter().find(|(known, _)| *known == inner);
-                    let entry = flag.and_then(|(_, flag)| table::find(flag));
-                    self.set_key(entry, value, &format!("{key}.{inner} in {path}"))?;
+                    match flag.and_then(|(_, flag)| table::find(flag)) {
+                        Some(entry) => self.set_key(entry, value, &place)?,
+                        None => self.skip_key(&near_in_section(&inner, keys), value, &place)?,
+                    }
                 }
             } else if let Some((section, inner)) = section_of(&key) {
-                self.warnings.push(format!(
-                    "{place} is ignored, as in etcd; write it as {inner} in the section {section}"
-                ));
+                let remedy = format!("write it as {inner} in the section {section}");
+                if section.ends_with("-security") && has_effect(value) {
+                    let cause = format!("{place} would be ignored, and may leave a port open");
+                    return Err(Explanation::new(cause).with_remedy(remedy));
+                }
+                self.warnings
+                    .push(format!("{place} is ignored, as in etcd; {remedy}"));
+            } else if let Some(entry) = table::find(&key) {
+                self.set_key(entry, value, &place)?;
             } else {
-                self.set_key(table::find(&key), value, &place)?;
+                let sections = SECTIONS.iter().map(|(section, _)| *section);
+                let meant = near_names(&key, table::names_with_effect().chain(sections));
+                self.skip_key(&meant, value, &place)?;
             }
         }
         Ok(())
     }
 
+    /// Ignores an unknown key, unless it is nearly one of the keys `meant`. Such a key may have
+    /// been meant to protect a port.
+    fn skip_key(&mut self, meant: &[&str], value: &Yaml, place: &str) -> Result<(), Explanation> {
+        if !meant.is_empty() && !value.is_null() {
+            let remedy = format!("write {}, or remove the key", meant.join(" or "));
+            return Err(Explanation::new(format!("{place} names no flag")).with_remedy(remedy));
+        }
+        self.warnings
+            .push(format!("{place} names no flag, and is ignored"));
+        Ok(())
+    }
+
     fn set_key(
         &mut self,
-        entry: Option<&'static Entry>,
+        entry: &'static Entry,
         value: &Yaml,
         place: &str,
     ) -> Result<(), Explanation> {
-        let Some(entry) = entry else {
-            self.warnings
-                .push(format!("{place} names no flag, and is ignored"));
-            return Ok(());
-        };
         let text = match value {
             Yaml::Array(items) => items
                 .iter()
@@ -127,6 +146,22 @@ impl Flags {
         };
         Ok(self.set(entry, text, place)?)
     }
+}
+
+/// Returns the `keys` of a section that are near `name`, or whose flags are.
+fn near_in_section(name: &str, keys: &[(&'static str, &'static str)]) -> Vec<&'static str> {
+    let near_keys = near_names(name, keys.iter().map(|(key, _)| *key));
+    if !near_keys.is_empty() {
+        return near_keys;
+    }
+    let flags = near_names(name, keys.iter().map(|(_, flag)| *flag));
+    let near = keys.iter().filter(|(_, flag)| flags.contains(flag));
+    near.map(|(key, _)| *key).collect()
+}
+
+/// Returns whether `value` is neither empty nor `false`.
+fn has_effect(value: &Yaml) -> bool {
+    scalar(value).is_none_or(|text| !text.is_empty() && !is_off(&text))
 }
 
 /// Returns the section that has `flag`, and the flag's key there.

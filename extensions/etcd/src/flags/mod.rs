@@ -129,10 +129,8 @@ impl Action {
 /// Returns warnings about `variables`, which name no flag. Images and charts set such variables for
 /// their scripts, so only a name that is nearly that of a flag with an effect is an error.
 fn check_unknown(variables: &Variables) -> Result<Vec<String>, String> {
-    let known: Vec<_> = TABLE
-        .iter()
-        .filter(|entry| matches!(entry.effect, Effect::Supported { .. } | Effect::Refused(_)))
-        .map(|entry| entry.name.to_ascii_uppercase().replace('-', "_"))
+    let known: Vec<_> = table::names_with_effect()
+        .map(|name| name.to_ascii_uppercase().replace('-', "_"))
         .map(|name| format!("{VARIABLE_PREFIX}{name}"))
         .collect();
     Ok(variables.select(VARIABLE_PREFIX, &known)?.warnings)

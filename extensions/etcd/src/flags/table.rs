@@ -514,6 +514,14 @@ pub(super) fn find(name: &str) -> Option<&'static Entry> {
     TABLE.iter().find(|entry| entry.name == name)
 }
 
+/// Returns the names of the flags that are supported or refused.
+pub(super) fn names_with_effect() -> impl Iterator<Item = &'static str> {
+    TABLE
+        .iter()
+        .filter(|entry| matches!(entry.effect, Effect::Supported { .. } | Effect::Refused(_)))
+        .map(|entry| entry.name)
+}
+
 /// The first flag of each section of the help, and the heading of that section.
 const SECTIONS: [(&str, &str); 10] = [
     ("name", "Member"),

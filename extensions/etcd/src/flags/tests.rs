@@ -534,22 +534,57 @@ fn config_file_has_key_for_every_supported_flag() {
         .iter()
         .filter(|entry| matches!(entry.effect, Effect::Supported { .. }))
     {
-        let mut flags = from_yaml(&format!("{}: true", entry.name)).unwrap();
-        if let Some((_, place)) = flags
-            .warnings
-            .first()
-            .and_then(|warning| warning.split_once("write it as "))
-        {
+        let mut flags = from_yaml(&format!("{}: true", entry.name));
+        let message = match &flags {
+            Ok(flags) => flags.warnings.concat(),
+            Err(error) => error.clone(),
+        };
+        if let Some((_, place)) = message.split_once("write it as ") {
             let (key, section) = place.split_once(" in the section ").unwrap();
-            flags = from_yaml(&format!("{section}:\n  {key}: true")).unwrap();
+            flags = from_yaml(&format!("{section}:\n  {key}: true"));
         }
+        let flags = flags.unwrap();
         assert_eq!(flags.given(entry.name), Some("true"), "{}", entry.name);
     }
 }
 
 #[test]
+fn config_file_key_near_known_key_is_refused() {
+    for (text, remedy) in [
+        (
+            "client-transport-securty: {auto-tls: true}",
+            "client-transport-security,",
+        ),
+        ("listen_client_urls: a", "listen-client-urls,"),
+        (
+            "client-transport-security: {client-cert-aut: true}",
+            "client-cert-auth,",
+        ),
+        (
+            "client-transport-security: {ca-file: a}",
+            "trusted-ca-file,",
+        ),
+        (
+            "peer-transport-security: {peer-auto-tls: true}",
+            "auto-tls,",
+        ),
+        ("client-cert-auth: true", "it as client-cert-auth in the"),
+    ] {
+        let error = from_yaml(text).map(drop).unwrap_err();
+        assert!(error.contains(&format!("write {remedy}")), "{error}");
+    }
+    // Keys of etcd's sample files, and keys without a value.
+    let others = "discovery-fallback discovery-proxy proxy-failure-wait proxy-dial-timeout \
+        max-wals max-snapshots enable-pprof logger log-outputs self-signed-cert-validity colour";
+    for key in others.split(' ') {
+        assert!(from_yaml(&format!("{key}: 1")).is_ok(), "{key}");
+    }
+    assert!(from_yaml("data_dir:\nclient-cert-auth: false").is_ok());
+}
+
+#[test]
 fn config_file_values_of_any_type_are_read() {
-    let text = "Name: 7\ndata-dir:\ncert-file: a\nunknown: {a: b}\nclient-transport-security:\npeer-transport-security: {auto-tls: Yes, allowed-cn: [a b, c]}";
+    let text = "Name: 7\ndata-dir:\ncert-file: ''\nunknown: {a: b}\nclient-transport-security:\npeer-transport-security: {auto-tls: Yes, allowed-cn: [a b, c]}";
     let flags = from_yaml(text).unwrap();
     let values = [
         "name",

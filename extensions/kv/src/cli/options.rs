@@ -73,7 +73,9 @@ impl Options {
             .unwrap_or_default();
         let matches = settings::parse(command, SETTINGS_PREFIX, words)?;
         let mut options = Self::from_arg_matches(&matches)?;
-        if let Some((name @ ("serve" | "node" | "join"), given)) = matches.subcommand() {
+        // Without a subcommand, the program runs three members.
+        let (name, given) = matches.subcommand().unwrap_or(("", &matches));
+        if matches!(name, "" | "serve" | "node" | "join") {
             if name != "serve" {
                 settings::refuse_unread(&serve, SETTINGS_PREFIX, given)?;
             }

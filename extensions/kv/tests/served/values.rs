@@ -72,6 +72,15 @@ fn variable_that_would_be_ignored_stops_start() {
         let message = failure(subcommand, variable);
         assert!(message.contains(expected), "{variable}: {message}");
     }
+    for (variable, expected) in [
+        ("KV_REQUIREPAS", "mean KV_REQUIREPASS?"),
+        ("KV_REQUIREPASS", "`serve` reads KV_REQUIREPASS"),
+    ] {
+        let mut local = kv();
+        local.args(["--data", "/dev/null/kv"]).env(variable, "1");
+        let message = output_of(&mut local).unwrap_err();
+        assert!(message.contains(expected), "{variable}: {message}");
+    }
     let message = failure("node", "KV_ID");
     assert!(!message.contains("KV_ID"), "the flag is given: {message}");
     let mut client = kv();

@@ -360,7 +360,13 @@ impl<S: Servable> Definition<S> {
                 work.await.map_err(explain)
             }),
             (None, "serve") => self.serve(&root, matches),
-            (None, "dev") => self.dev(matches),
+            (None, "dev") => {
+                let serve = root.find_subcommand("serve").cloned().unwrap_or_default();
+                if let Err(error) = settings::refuse_unread(&serve, &self.name, matches) {
+                    return usage(&error);
+                }
+                self.dev(&serve, matches)
+            }
             (None, "config") => print_template(&root),
             (None, _) => return commands::run(&self.name, &self.state, root, name, matches),
         };
@@ -388,9 +394,12 @@ impl<S: Servable> Definition<S> {
         )
     }
 
-    fn dev(&self, matches: &ArgMatches) -> Result<(), Explanation> {
+    fn dev(&self, serve: &Command, matches: &ArgMatches) -> Result<(), Explanation> {
         let options = DevOptions::from_arg_matches(matches).map_err(Explanation::new)?;
         options.log.init();
+        for warning in settings::warnings(serve, &self.name) {
+            tracing::warn!("{warning}");
+        }
         let mut configs = self.dev_configs();
         configs.read(matches);
         let members = Members::new(&self.name, &self.state, &self.hooks, matches);
