@@ -10,6 +10,7 @@ use std::time::Duration;
 use quorate_consensus_api::StateMachine;
 use quorate_consensus_api::internal::Explanation;
 use quorate_node::internal::{CommandCheck, HistoryError, Rehearsal, Replay, ReplayError, Until};
+use quorate_text::{printable, printable_path};
 
 use crate::offline::replay::{ReplayBuilder, StoredEntries, replay};
 
@@ -56,8 +57,8 @@ where
         } else {
             ""
         };
-        writeln!(out, "{} {time} {:?}{remark}", step.position, step.command)
-            .map_err(ListError::Output)
+        let command = printable(&format!("{:?}", step.command));
+        writeln!(out, "{} {time} {command}{remark}", step.position).map_err(ListError::Output)
     });
     let flushed = out.flush().map_err(ListError::Output);
     match listed.and(flushed) {
@@ -116,7 +117,7 @@ where
     let _ = writeln!(
         io::stdout(),
         "Done: {} has the responses to {count} commands, from {from} until {}. Pass it to the new program with --compare.",
-        path.display(),
+        printable_path(path),
         replay.position()
     );
     Ok(())

@@ -254,10 +254,11 @@ impl Bench<'_> {
                     next = (next + 1) % self.connections.len();
                     kind.send(self.connections[next].clone(), self.padding.clone())
                 };
-                let step = load
+                let mut step = load
                     .run(rate, request)
                     .await
                     .map_err(|error| error.to_string())?;
+                step.first_error = step.first_error.as_deref().map(printable);
                 self.print_text(&self.report.row(kind.name(), &step))?;
                 self.report.series[position].steps.push(step);
                 self.write_plot()?;

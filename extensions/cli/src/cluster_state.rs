@@ -11,7 +11,7 @@ use quorate::client::ClientCredentials;
 use quorate::health::{Health, MemberHealth};
 use quorate::runtime::PlacementStatus;
 use quorate::{Error, NodeId, Status};
-use quorate_program::{Explain, Explanation};
+use quorate_program::Explain;
 use tokio::time::timeout;
 
 use crate::failure::Failure;

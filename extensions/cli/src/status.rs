@@ -10,7 +10,6 @@ use quorate::internal::{approximate, byte_size};
 use quorate::machine::LogTime;
 use quorate::offline::engine_named;
 use quorate::runtime::Role;
-use quorate_program::Explanation;
 use quorate_status_page::{Member, Problem, Remedy, Report, StatusPageConfig};
 
 use crate::cluster_state::{ClusterState, NodeState};

@@ -226,7 +226,8 @@ pub(crate) fn describe(health: &Health, options: &Options) -> String {
     let mut reports = health.members.iter().filter_map(MemberHealth::report);
     let is_manual =
         reports.any(|report| report.manual_finalize && report.machine_version == version);
-    match health.can_finalize(version) {
+    let obstacles = health.can_finalize(version);
+    match obstacles.map_err(|it| printable(&it)) {
         Ok(()) if is_manual => format!(
             "{agreed} All members run version {version}, and can still roll back. To finalize it, run `{} upgrade finalize`.",
             options.program()

@@ -254,7 +254,7 @@ fn quarantine(path: &Path) -> Result<RepairOutcome, StorageError> {
          Done: the files of the log were renamed to *.aside. Start the node as usual, with the addresses of all current members.\n\
          The node has no vote until it has received the whole state. That needs a running majority without this node.\n\
          Keep the *.aside files until `{} status` shows the node as a voter.",
-        damage.description(),
+        printable(&damage.description()),
         program_name()
     )))
 }
@@ -270,7 +270,7 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<RepairOutcome, StartE
     let identity = identity_of(&*directory)?;
     let Identity { node, store, .. } = identity;
     validation::plan_truncation(&directory, &damage, store)?;
-    let damage = damage.description();
+    let damage = printable(&damage.description());
     let Some(accepted) = accepted else {
         return Ok(RepairOutcome::Unchanged(format!(
             "{damage}.\n\

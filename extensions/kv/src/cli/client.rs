@@ -4,7 +4,7 @@
 //! number in that session. An error states whether the command may have been applied. Each run has
 //! a new session, so a command that is repeated in another run may be applied twice.
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use bytes::Bytes;
 use quorate::client::{ClientCredentials, Remote, Secret};
 use quorate::config::ClientConfig;
 use quorate::{Client, Error};
+use quorate_program::printable;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -213,22 +214,25 @@ async fn next_line(bytes_max: usize) -> Result<Option<Vec<u8>>, String> {
     }
 }
 
-/// Prints a reply. Values are printed verbatim. Nil, an empty collection and the marker of an error
-/// are printed in parentheses.
+/// Prints a reply. Values are printed verbatim, except to a terminal. Nil, an empty collection and
+/// the marker of an error are printed in parentheses.
 fn show(reply: &Reply) -> Result<(), String> {
     let mut text = Vec::new();
-    append(reply, &mut text);
+    append(reply, io::stdout().is_terminal(), &mut text);
     let mut out = io::stdout().lock();
     let shown = out.write_all(&text).and_then(|()| out.flush());
     shown.map_err(|error| format!("cannot print the reply: {error}"))
 }
 
 /// Appends a line for `reply` to `text`, or for a collection the lines of its elements.
-fn append(reply: &Reply, text: &mut Vec<u8>) {
+fn append(reply: &Reply, escapes: bool, text: &mut Vec<u8>) {
     match reply {
         Reply::Simple(word) => text.extend_from_slice(word.as_bytes()),
-        Reply::Error(message) => text.extend_from_slice(format!("(error) {message}").as_bytes()),
+        Reply::Error(message) => text.extend(format!("(error) {}", printable(message)).bytes()),
         Reply::Integer(integer) => text.extend_from_slice(integer.to_string().as_bytes()),
+        Reply::Bulk(bytes) | Reply::Encoded(bytes) if escapes => {
+            text.extend(printable(&String::from_utf8_lossy(bytes)).bytes());
+        }
         Reply::Bulk(bytes) | Reply::Encoded(bytes) => text.extend_from_slice(bytes),
         Reply::Nil | Reply::NilArray => text.extend_from_slice(b"(nil)"),
         Reply::Array(replies) | Reply::Set(replies) if replies.is_empty() => {
@@ -236,14 +240,31 @@ fn append(reply: &Reply, text: &mut Vec<u8>) {
         }
         Reply::Map(pairs) if pairs.is_empty() => text.extend_from_slice(b"(none)"),
         Reply::Array(replies) | Reply::Set(replies) => {
-            return replies.iter().for_each(|reply| append(reply, text));
+            return replies
+                .iter()
+                .for_each(|reply| append(reply, escapes, text));
         }
         Reply::Map(pairs) => {
             return pairs.iter().for_each(|(key, value)| {
-                append(key, text);
-                append(value, text);
+                append(key, escapes, text);
+                append(value, escapes, text);
             });
         }
     }
     text.push(b'\n');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_is_escaped_only_for_terminal() {
+        let reply = Reply::Array(vec![Reply::Bulk("a\n\u{1b}".into())]);
+        for (escapes, expected) in [(true, "a\\n\\u001b\n"), (false, "a\n\u{1b}\n")] {
+            let mut text = Vec::new();
+            append(&reply, escapes, &mut text);
+            assert_eq!(text, expected.as_bytes());
+        }
+    }
 }

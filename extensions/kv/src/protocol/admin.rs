@@ -11,6 +11,7 @@ use quorate::machine::Index;
 use quorate::runtime::ClusterId;
 use quorate::transport::ConnectionState;
 use quorate::{Error, Node, NodeId, Status};
+use quorate_program::printable;
 
 use crate::protocol::admin_request::AdminRequest;
 use crate::protocol::grammar::{Parsed, Words};
@@ -163,7 +164,7 @@ fn format_members(members: &Membership, leader: Option<NodeId>) -> String {
         let leads = if leader == Some(node) { ", leads" } else { "" };
         let at = members
             .address(node)
-            .map_or_default(|address| format!(", at {address}"));
+            .map_or_default(|address| format!(", at {}", printable(address)));
         let disk = members
             .store(node)
             .map_or_default(|store| format!(", disk {store}"));
@@ -174,11 +175,11 @@ fn format_members(members: &Membership, leader: Option<NodeId>) -> String {
 
 /// Formats the status of a node, and its view of the other members.
 fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
-    let mut text = format!("{status}\n");
+    let mut text = printable(&status.to_string()) + "\n";
     let reason = status.why_no_leader();
     if status.leader.is_none() || reason.is_some() {
         let suffix = match reason {
-            Some(reason) if status.removed.is_none() => format!(": {reason}"),
+            Some(reason) if status.removed.is_none() => format!(": {}", printable(&reason)),
             _ => String::new(),
         };
         let _ = writeln!(text, "it knows no leader{suffix}");
@@ -200,11 +201,13 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
         let why = peer
             .refusal
             .as_ref()
-            .map_or_default(|refusal| format!(": {}", refusal.reason));
+            .map_or_default(|refusal| format!(": {}", printable(&refusal.reason)));
         let _ = writeln!(
             text,
             "node {} at {} is {}{why}",
-            peer.peer, peer.address, peer.reach
+            peer.peer,
+            printable(&peer.address),
+            peer.reach
         );
     }
     if let Some(id) = cluster_id {

@@ -295,7 +295,8 @@ impl<C: Debug, R: Debug> fmt::Display for RehearsalReport<C, R> {
             write!(f, "first difference: the command at {position} ")?;
             match step {
                 Some(step) => {
-                    writeln!(f, "is {:?}, and now gets {:?}", step.command, step.response)
+                    let text = format!("is {:?}, and now gets {:?}", step.command, step.response);
+                    writeln!(f, "{}", printable(&text))
                 }
                 None => writeln!(f, "is no longer applied"),
             }?;
