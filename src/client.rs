@@ -63,8 +63,9 @@
 #[doc(inline)]
 pub use quorate_client::{
     ByteStream, ClientAccess, ClientCredentials, ClientSchema, Dialer, Endpoint, Extension,
-    ExtensionClient, ExtensionRequest, InProcess, Incoming, IncomingSender, Permission, Remote,
-    Reply as ClientReply, Request as ClientRequest, Secret, WaitingListener, enable_keepalive,
+    ExtensionClient, ExtensionRequest, InProcess, Incoming, IncomingSender, KeyedAnswer,
+    Permission, Remote, Reply as ClientReply, Request as ClientRequest, Secret, WaitingListener,
+    enable_keepalive,
 };
 #[cfg(feature = "tls")]
 #[doc(inline)]

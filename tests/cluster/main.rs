@@ -305,6 +305,7 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         keys_on_disk_survive_transfer_power_failure_and_restore,
         changes_replay_and_recovery_omit_retries_of_keys,
         first_key_needs_neither_all_members_nor_finalize needs Leader,
+        first_key_keeps_order_of_calls,
         keys_of_quiescent_groups_are_separate,
         key_for_persistent_machine_is_refused,
     }

@@ -10,9 +10,10 @@ use crate::{Index, SessionId, StopCause};
 
 /// The error of a request to a node.
 ///
-/// Only after [`OutcomeUnknown`](Self::OutcomeUnknown) may the failed attempt have taken effect;
-/// see [`may_have_happened`](Self::may_have_happened). The node keeps running after every error
-/// except [`Stopped`](Self::Stopped).
+/// Only after [`OutcomeUnknown`](Self::OutcomeUnknown) and
+/// [`SessionExpired`](Self::SessionExpired) may the request have taken effect; see
+/// [`may_have_happened`](Self::may_have_happened). The node keeps running after every error except
+/// [`Stopped`](Self::Stopped).
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{}", self.explain())]
 #[non_exhaustive]
@@ -48,8 +49,8 @@ pub enum Error {
         /// The voters that do not respond, and the safe remedies.
         problem: String,
     },
-    /// **The request may have taken effect, or may still take effect.** Read the state before you
-    /// retry, or make the command idempotent.
+    /// **The request may have taken effect, or may still take effect,** even after a read. Retry it
+    /// only with an idempotency key or in its session, or if the command is idempotent.
     OutcomeUnknown {
         /// The reason why the outcome or the response is unknown.
         reason: &'static str,
@@ -183,9 +184,14 @@ impl Explain for Error {
 }
 
 impl Error {
-    /// Returns whether the request may have taken effect.
+    /// Returns whether the request may have taken effect. That includes
+    /// [`SessionExpired`](Self::SessionExpired), because an expired session no longer knows whether
+    /// an earlier attempt was applied.
     pub const fn may_have_happened(&self) -> bool {
-        matches!(self, Self::OutcomeUnknown { .. })
+        matches!(
+            self,
+            Self::OutcomeUnknown { .. } | Self::SessionExpired { .. }
+        )
     }
 
     /// Returns whether the command was certainly applied, and only its response is lost. Do not

@@ -49,6 +49,7 @@ mod archive;
 mod client;
 #[doc(hidden)]
 pub mod internal;
+mod keyed;
 mod panics;
 mod protocol;
 mod query;
@@ -68,6 +69,7 @@ pub use protocol::digest::ReplicaDigest;
 pub use protocol::extension::ExtensionRequest;
 pub use protocol::groups::GroupStatus;
 pub use protocol::keepalive::enable_keepalive;
+pub use protocol::keyed::KeyedAnswer;
 pub use protocol::message::{Reply, Request};
 pub use protocol::permission::Permission;
 pub use protocol::schema::ClientSchema;

@@ -81,6 +81,14 @@ impl IdempotencyKey {
     }
 }
 
+/// The hash of an [`IdempotencyKey`], followed by the hash of its fingerprint.
+pub type KeyHashes = [u8; KeyHeader::BYTES];
+
+/// Returns the hashes that stand for `key` with the encoded `command`.
+pub fn key_hashes(key: &IdempotencyKey, command: &[u8]) -> KeyHashes {
+    key.header_for(command).to_bytes()
+}
+
 /// The result of [`Node::propose_with_key`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -143,7 +151,9 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Keys are part of the state, so a restored cluster knows the keys of exactly those commands
     /// that it has.
     ///
-    /// Keys work once [every member has run](Self::enable_keys).
+    /// Keys work once [every member has run](Self::enable_keys). In the first
+    /// [`request_timeout`](Self::request_timeout) of a node without that agreement, the command
+    /// waits for it, and so do the other commands of this node.
     ///
     /// # Errors
     /// [`KeyedError`]. The members cache the newest 32 MiB of responses, and no response above
@@ -155,30 +165,34 @@ impl<S: StateMachine, D> Node<S, D> {
         command: S::Command,
     ) -> impl Future<Output = Result<KeyedResponse<S::Response>, KeyedError>> + Send + use<S, D>
     {
-        let status = &self.shared.status;
-        let reply = match self.encode(command) {
-            Ok(command) if !status.upgrade(|upgrade| upgrade.agreed.has_keys()) => {
-                let node = self.of_any_engine();
-                let first_use = async move {
-                    node.enable_keys().await?;
-                    node.submit_with_key(key, Ok(command)).await
-                };
-                first_use.boxed().right_future()
-            }
-            command => self.submit_with_key(key, command).left_future(),
-        };
-        reply.map(to_response)
+        self.submit_with_key(move |command| key.header_for(command), self.encode(command))
+            .map(keyed_response)
     }
 
-    fn submit_with_key(
+    /// Proposes a client's encoded command like [`propose_with_key`](Self::propose_with_key). The
+    /// reply is never [`KeyedReply::Refused`].
+    pub(crate) fn propose_encoded_with_key(
         &self,
-        key: IdempotencyKey,
-        command: Result<Encoded, Error>,
+        key: KeyHashes,
+        command: Bytes,
     ) -> impl Future<Output = Result<(Index, KeyedReply), Error>> + Send + use<S, D> {
+        self.submit_with_key(move |_| KeyHeader::from_bytes(key), self.check(command))
+    }
+
+    /// Queues `command` at once, so that it keeps its place among the other commands. Before the
+    /// agreement on keys, it waits in the replica's queue.
+    fn submit_with_key<H: FnOnce(&[u8]) -> KeyHeader + Send + 'static>(
+        &self,
+        header: H,
+        command: Result<Encoded, Error>,
+    ) -> impl Future<Output = Result<(Index, KeyedReply), Error>> + Send + use<S, D, H> {
+        let status = &self.shared.status;
+        let has_keys = status.upgrade(|upgrade| upgrade.agreed.has_keys());
+        let before_agreement = (!has_keys).then(|| self.of_any_engine());
         let request = move |command: Bytes, bytes| {
             let (response, receiver) = oneshot::channel::<WriteResponse<KeyedReply>>();
             let request = Request::ProposeInSession {
-                op: Box::new(RequestHeader::Keyed(key.header_for(&command))),
+                op: Box::new(RequestHeader::Keyed(header(&command))),
                 command,
                 waiter: Waiter::Commands(Box::new(response)),
                 bytes,
@@ -186,11 +200,28 @@ impl<S: StateMachine, D> Node<S, D> {
             };
             (request, receiver)
         };
-        self.submit(command, request, identity)
+        let reply = self.submit(command, request, identity);
+        async move {
+            match (reply.await?, before_agreement) {
+                ((_, KeyedReply::Refused(_)), Some(node)) => Err(node.why_no_keys().boxed().await),
+                ((_, KeyedReply::Refused(reason)), None) => Err(refused(reason)),
+                (reply, _) => Ok(reply),
+            }
+        }
+    }
+
+    /// Returns the error of a command whose key was refused before the agreement on keys.
+    async fn why_no_keys(self) -> Error {
+        // A second proposal could follow later commands, so the caller decides about a retry.
+        let try_again = Error::NoLeader {
+            waited: self.shared.request_timeout,
+            removed: None,
+        };
+        self.enable_keys().await.err().unwrap_or(try_again)
     }
 
     /// Waits until the members have agreed on idempotency keys. They do so unasked, as soon as all of
-    /// them run at the same time. A command with a key waits for that agreement too.
+    /// them run at the same time.
     ///
     /// # Errors
     /// [`Error::Refused`] with the member that does not respond, or the error of a linearizable read.
@@ -214,7 +245,11 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 }
 
-fn to_response<R: Payload>(
+/// Decodes the `reply` to a command with a key.
+///
+/// # Errors
+/// The errors of [`Node::propose_with_key`].
+pub fn keyed_response<R: Payload>(
     reply: Result<(Index, KeyedReply), Error>,
 ) -> Result<KeyedResponse<R>, KeyedError> {
     let (index, reply) = reply?;

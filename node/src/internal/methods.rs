@@ -14,8 +14,8 @@ use quorate_replica::internal::{ArchiveProgress, ArchiveReport, Marker};
 use quorate_replica::internal_methods;
 
 use super::{
-    AnyNode, ArchiveSource, ArchiveTail, Continuation, DecodedPermit, History, LogPosition,
-    MetricFamily,
+    AnyNode, ArchiveSource, ArchiveTail, Continuation, DecodedPermit, History, KeyHashes,
+    KeyedReply, LogPosition, MetricFamily,
 };
 use crate::{
     BackupInfo, Builder, DiskStateMachine, EngineKind, GroupBuilder, Host, HostBuilder, NewCluster,
@@ -38,6 +38,8 @@ internal_methods! {
             command: Bytes,
             keep: impl FnOnce(SessionAnswer) -> T + Send + 'static,
         ) -> impl Future<Output = Result<(Index, T), Error>>;
+        fn propose_encoded_with_key(self: &Self, key: KeyHashes, command: Bytes)
+            -> impl Future<Output = Result<(Index, KeyedReply), Error>>;
         fn propose_noop(self: &Self, padding: Bytes) -> impl Future<Output = Result<(), Error>>;
         fn propose_noop_or_marker(self: &Self, padding: Bytes)
             -> impl Future<Output = Result<(), Error>>;

@@ -4,9 +4,9 @@ mod methods;
 
 pub use quorate_replica::internal::{
     Activity, AdminRefusal, ArchiveProgress, ArchiveReport, ClockRecord, ClusterContinuation,
-    ClusterVersionInternals, CommandCheck, HealthInternals, NodeConfigInternals, SNAPSHOT_FAILED,
-    UNIQUE_SESSION, UpgradeInternals, WritePipeline, approximate, byte_size, caught, named_nodes,
-    outline_of_engine, sentence,
+    ClusterVersionInternals, CommandCheck, HealthInternals, KeyedReply, NodeConfigInternals,
+    SNAPSHOT_FAILED, UNIQUE_SESSION, UpgradeInternals, WritePipeline, approximate, byte_size,
+    caught, named_nodes, outline_of_engine, sentence,
 };
 
 pub use self::methods::{
@@ -18,6 +18,7 @@ pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::decoding::{DecodedPermit, decode_request};
 pub use crate::handle::erased::{AnyNode, Erased};
+pub use crate::handle::idempotency::{KeyHashes, key_hashes, keyed_response};
 pub use crate::handle::log_position::LogPosition;
 pub use crate::handle::shared::{INTERNAL_COMMAND, is_internal_command};
 pub use crate::host::bundle::{groups_in_bundle, is_bundle};

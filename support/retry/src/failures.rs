@@ -25,7 +25,7 @@ pub trait RetryError: Clone {
 
 impl RetryError for Error {
     fn into_outcome_unknown(self) -> Self {
-        if self.may_have_happened() {
+        if matches!(self, Self::OutcomeUnknown { .. }) {
             return self;
         }
         Self::outcome_unknown("an attempt got no response")

@@ -13,8 +13,10 @@ use quorate::admin::Membership;
 use quorate::client::{InProcess, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
+use quorate::runtime::{IdempotencyKey, KeyedError};
 use quorate::{Client, NodeId};
 use quorate_testkit::Random;
+use quorate_tests::wait::eventually;
 
 use super::served::{Counter, LONG, Served};
 
@@ -186,4 +188,31 @@ pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>()
         "{seen:?}"
     );
     assert_eq!(client.query(&()).await, Ok(seen.len() as u64));
+}
+
+pub(crate) async fn key_is_shared_by_nodes_and_all_clients<E: Engine>() {
+    let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
+    let key = IdempotencyKey::new("order-17").unwrap();
+    let remote = cluster.client(no_deadline());
+    let first = remote.execute_with_key(&key, &5).await.unwrap();
+    assert_eq!(first.response.0, 5);
+    let node = cluster.node(2);
+    let local = Client::<Counter>::with_config(InProcess::members([node.clone()]), no_deadline());
+    let on_node = async || node.propose_with_key(key.clone(), 5).await;
+    for retry in [
+        cluster
+            .client(no_deadline())
+            .execute_with_key(&key, &5)
+            .await,
+        local.execute_with_key(&key, &5).await,
+        Ok(eventually("a retry on a node", on_node).await),
+    ] {
+        let retry = retry.unwrap();
+        assert_eq!((retry.response.0, retry.is_replayed), (5, true));
+    }
+    for client in [&remote, &local] {
+        let reused = client.execute_with_key(&key, &6).await;
+        assert!(matches!(reused, Err(KeyedError::KeyReused)));
+    }
+    assert_eq!(remote.execute(&1).await.unwrap().0, 6);
 }

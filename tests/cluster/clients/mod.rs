@@ -35,6 +35,7 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
     }
     exactly_once {
         commands_under_faults_apply_exactly_once,
+        key_is_shared_by_nodes_and_all_clients,
         client_reads_own_writes_on_every_member,
         expired_session_without_pending_effect_is_replaced,
         client_continues_while_all_members_are_replaced,

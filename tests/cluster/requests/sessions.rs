@@ -89,7 +89,7 @@ pub(crate) async fn idle_session_expires_with_error<E: Engine>() {
     };
     let refused = execute(&nodes[1], command(idle), 1).await;
     assert_eq!(refused, Err(Error::SessionExpired { session: idle }));
-    assert!(!refused.unwrap_err().may_have_happened());
+    assert!(refused.unwrap_err().may_have_happened());
     assert!(execute(&nodes[1], command(busy), 2).await.is_ok());
     let closed = nodes[2]
         .propose_in_session(SessionOp::Close { session: busy }, Bytes::new())

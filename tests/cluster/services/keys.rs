@@ -296,3 +296,17 @@ fn key_of_invalid_length_is_refused() {
         }
     }
 }
+
+pub(crate) async fn first_key_keeps_order_of_calls<E: Engine>() {
+    let config = NodeConfig::default().request_timeout(Duration::from_secs(60));
+    let setup = ClusterSetup::<E>::new("jobs", [1, 2, 3]).config(config);
+    // The members cannot agree on keys before the other two have started.
+    let node = setup.start_node(1, <Jobs>::default());
+    let first = node.propose_with_key(key(1), Command::Add(1));
+    let second = node.propose(Command::Add(2));
+    let others = [2, 3].map(|id| setup.start_node(id, <Jobs>::default()));
+    // The later call does not depend on anybody polling the first call.
+    assert_eq!(second.await.unwrap().0, 2);
+    assert_eq!(first.await.unwrap().response.0, 1);
+    stop(others.into_iter().chain([node]).collect::<Vec<_>>()).await;
+}

@@ -10,7 +10,8 @@ pub(super) const HELP: &str = "Exit codes:
   0  Every command was applied
   1  Nothing was applied
   2  Nothing was applied, because the input is invalid
-  4  The last command may have been applied, or may be applied later. A repeat can apply it twice
+  4  The last command may have been applied, or may be applied later. Repeat it only if it
+     had an --idempotency-key
   5  The earlier lines were applied, and the line in the message was not";
 
 /// The exit code of a failure. Code 3 means that a check has found a problem.

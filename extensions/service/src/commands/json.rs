@@ -20,6 +20,14 @@ pub(super) fn trim(text: &str) -> String {
 /// Parses a value that messages call `what`. A string or a unit variant needs no quotes, because a
 /// shell removes them.
 pub(super) fn parse<T: SerdePayload>(what: &str, text: &str) -> Result<T, Exit> {
+    parse_with_json(what, text).map(|(value, _)| value)
+}
+
+/// Parses a value like [`parse`], and also returns its text as JSON, with any omitted quotes.
+pub(super) fn parse_with_json<T: SerdePayload>(
+    what: &str,
+    text: &str,
+) -> Result<(T, String), Exit> {
     let text = trim(text);
     let as_json = match serde_json::from_str(&text) {
         Ok(value) => {
@@ -27,15 +35,15 @@ pub(super) fn parse<T: SerdePayload>(what: &str, text: &str) -> Result<T, Exit> 
                 let explanation = Explanation::new(field.cause(what));
                 Exit::new(Code::Invalid, explanation.with_remedy(UnknownField::REMEDY))
             })?;
-            return Ok(T::from_serde(value));
+            return Ok((T::from_serde(value), text));
         }
         Err(error) => error,
     };
     if text.is_empty() || text.starts_with(['{', '[', '"']) {
         return Err(invalid(what, &as_json));
     }
-    match serde_json::from_value(text.into()) {
-        Ok(value) => Ok(T::from_serde(value)),
+    match serde_json::from_value(text.as_str().into()) {
+        Ok(value) => Ok((T::from_serde(value), string(text))),
         // A syntax error does not say what was expected.
         Err(as_string) if as_json.is_syntax() || as_json.is_eof() => Err(invalid(what, &as_string)),
         Err(_) => Err(invalid(what, &as_json)),

@@ -2,7 +2,7 @@
 //!
 //! | modules | purpose |
 //! |---|---|
-//! | `requests` | `call` and `query` |
+//! | `requests`, `input`, `keys` | `call` and `query` |
 //! | `log`, `entries` | `log`, and its sources |
 //! | `replay` | `replay` and `rehearse` |
 //! | `setup`, `json`, `output`, `exit` | parse flags and values, print results, and report failures |
@@ -10,7 +10,9 @@
 mod client_flags;
 mod entries;
 mod exit;
+mod input;
 mod json;
+mod keys;
 mod log;
 mod output;
 mod replay;
@@ -37,7 +39,7 @@ pub(crate) fn subcommands(program: &str, is_on_disk: bool) -> Vec<Command> {
     let call = requests::CallFlags::augment_args(Command::new("call"))
         .about("Apply a command exactly once, and print its response as JSON")
         .after_help(format!(
-            "Examples:\n  {program} call '{{\"Add\": 5}}'\n  {program} call < commands.jsonl\n\n{}",
+            "Examples:\n  {program} call '{{\"Add\": 5}}'\n  {program} call --idempotency-key import-17 < commands.jsonl\n\n{}",
             exit::HELP
         ));
     let query = requests::QueryFlags::augment_args(Command::new("query"))

@@ -1,13 +1,14 @@
 //! The commands `call` and `query`, which send JSON values to a running cluster.
 
 use std::fmt::Debug;
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
 use quorate::config::ClientConfig;
 use quorate::internal::program_name;
 use quorate::machine::SerdePayload;
+use quorate::runtime::KeyedError;
 use quorate::{Client, Error, Queryable, ReadLevel};
 use quorate_cli::internal::Options;
 use quorate_program::{Explain, Explanation, duration, print_error};
@@ -15,7 +16,9 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use crate::commands::exit::{Code, Exit};
+use crate::commands::input::Input;
 use crate::commands::json;
+use crate::commands::keys::Keys;
 use crate::commands::output::Output;
 use crate::commands::setup::flags;
 use crate::read_level;
@@ -27,9 +30,13 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Args)]
 pub(super) struct CallFlags {
     /// The command. A string or a variant without fields needs no quotes. By default, and with -,
-    /// each line of standard input is a command
+    /// standard input has the commands, and each begins on a new line
     #[arg(value_name = "JSON", allow_negative_numbers = true)]
     command: Option<String>,
+    /// A unique name for this call, such as a UUID. For 1 hour, a call with the same key and the
+    /// same commands applies none of them again
+    #[arg(long, value_name = "KEY", value_parser = Keys::parse)]
+    idempotency_key: Option<Keys>,
     /// The time after which a command fails, including its retries; 30s by default
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
     timeout: Option<Duration>,
@@ -52,14 +59,23 @@ pub(super) struct QueryFlags {
 pub(super) fn call<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Result<(), Exit> {
     let CallFlags {
         command,
+        idempotency_key: mut keys,
         timeout: request_timeout,
     } = flags(matches)?;
     let client = connect::<S>(runtime, matches, request_timeout)?;
     let result = for_each_command(command.as_deref(), &mut |text| {
-        let command = json::parse("command", text)?;
-        match runtime.block_on(client.execute(&command)) {
+        let (command, json) = json::parse_with_json("command", text)?;
+        let response = match &mut keys {
+            Some(keys) => runtime
+                .block_on(keys.execute(&client, &command, &json))
+                .map(|keyed| note_replay(keyed.response, keyed.is_replayed)),
+            None => runtime
+                .block_on(client.execute(&command))
+                .map_err(KeyedError::Request),
+        };
+        match response {
             Ok(response) => Ok(encode_response(&response)),
-            Err(error) => Err(of_command(&error, client.why_no_leader())),
+            Err(error) => Err(of_command(&error, keys.is_some(), client.why_no_leader())),
         }
     });
     let _ = runtime.block_on(async { timeout(CLOSE_TIMEOUT, client.close()).await });
@@ -102,7 +118,7 @@ fn connect<S: Queryable>(
 /// Applies the command in a text, and returns its response as JSON.
 type Apply<'a> = dyn FnMut(&str) -> Result<String, Exit> + 'a;
 
-/// Applies `argument`, or else the lines of standard input in their order, and prints the responses.
+/// Applies `argument`, or else the commands of standard input in their order, and prints the responses.
 /// Stops at the first failure.
 fn for_each_command(argument: Option<&str>, apply: &mut Apply<'_>) -> Result<(), Exit> {
     let mut output = Output::new();
@@ -121,16 +137,16 @@ fn for_each_command(argument: Option<&str>, apply: &mut Apply<'_>) -> Result<(),
     if io::stdin().is_terminal() {
         eprintln!("Type one command on each line, as JSON. Ctrl-D ends the input.");
     }
+    let unreadable = |error| {
+        let cause = format!("the input cannot be read: {error}");
+        let remedy = "give text in UTF-8, or in UTF-16 with a byte order mark";
+        Exit::new(Code::Invalid, Explanation::new(cause).with_remedy(remedy))
+    };
     let mut has_applied = false;
-    for (number, line) in (1_u64..).zip(io::stdin().lock().lines()) {
-        let result = match line {
-            Ok(line) if json::trim(&line).is_empty() => continue,
-            Ok(line) => apply_and_print(&line),
-            Err(error) => Err(Exit::new(
-                Code::Invalid,
-                Explanation::new(error).with_remedy("give text in UTF-8"),
-            )),
-        };
+    for (number, text) in Input::new(io::stdin().lock()).map_err(unreadable)? {
+        let result = text
+            .map_err(unreadable)
+            .and_then(|text| apply_and_print(&text));
         result.map_err(|exit| at_line(exit, number, has_applied))?;
         has_applied = true;
     }
@@ -161,13 +177,37 @@ fn encode_response<R: SerdePayload + Debug>(response: &R) -> String {
     })
 }
 
-fn of_command(error: &Error, why_no_leader: Option<String>) -> Exit {
-    let code = if error.may_have_happened() {
-        Code::OutcomeUnknown
-    } else {
-        Code::Failed
+/// Returns `response`, and says so if it belongs to an earlier attempt.
+fn note_replay<R>(response: R, is_replayed: bool) -> R {
+    if is_replayed {
+        let note = "note: an earlier attempt with this key has applied the command";
+        print_error(program_name(), &Explanation::new(note));
+    }
+    response
+}
+
+/// Returns the failure of a command, with a remedy that never applies the command twice.
+fn of_command(error: &KeyedError, has_key: bool, why_no_leader: Option<String>) -> Exit {
+    let error = match error {
+        KeyedError::Request(error) => error,
+        KeyedError::KeyReused => {
+            let remedy = "a command with this key was applied; for a retry, give the input of the first call, and use a new key only for new commands";
+            return Exit::new(Code::Failed, error.explain().with_remedy(remedy));
+        }
+        _ => return Exit::new(Code::Failed, error.explain()),
     };
-    Exit::new(code, explain(error, why_no_leader))
+    let explanation = explain(error, why_no_leader);
+    if !error.may_have_happened() {
+        return Exit::new(Code::Failed, explanation);
+    }
+    let remedy = if error.was_applied() {
+        "do not send this command again"
+    } else if has_key {
+        "repeat the call with the same --idempotency-key and the same input, within 1 hour of the first call"
+    } else {
+        "do not send this command again, because it may still take effect, even after a query; give future calls an --idempotency-key, which makes retries safe"
+    };
+    Exit::new(Code::OutcomeUnknown, explanation.with_remedy(remedy))
 }
 
 fn explain(error: &Error, why_no_leader: Option<String>) -> Explanation {
@@ -176,5 +216,22 @@ fn explain(error: &Error, why_no_leader: Option<String>) -> Explanation {
             error.explain().with_remedy(reason)
         }
         _ => error.explain(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remedy_invites_retry_only_of_unknown_outcome_with_key() {
+        let remedy = |error: Error, has_key| {
+            let exit = of_command(&error.into(), has_key, None);
+            assert_eq!(exit.code, Code::OutcomeUnknown);
+            exit.explanation.remedy.unwrap()
+        };
+        assert!(remedy(Error::outcome_unknown(""), true).starts_with("repeat the call"));
+        assert!(remedy(Error::outcome_unknown(""), false).starts_with("do not send"));
+        assert!(remedy(Error::response_lost(""), true).starts_with("do not send"));
     }
 }

@@ -15,14 +15,13 @@ use quorate::machine::{Index, SerdePayload};
 use quorate::runtime::{IdempotencyKey, KeyedError};
 use quorate::{Error, Node, ReadLevel};
 use quorate_net::internal::{LoadShedder, ResponseBudget};
-use quorate_net::saved;
 use serde::{Deserialize, Serialize};
 
 use super::error::{GatewayError, json_response};
 use super::idempotency::idempotency_key;
 use super::routes::{COMMANDS, QUERIES};
 use super::{json, response};
-use crate::json_text::fingerprint;
+use crate::json_text::with_fingerprints;
 use crate::{Servable, read_level};
 
 /// The state of both routes.
@@ -152,11 +151,7 @@ async fn fingerprinted<S: Servable>(
         // A node that has just started may not have applied the agreement yet.
         node.enable_keys().await?;
     }
-    let by_bytes = key.clone().with_fingerprint(body.trim_ascii());
-    let by_value = match saved::text(body).and_then(|text| fingerprint(&text)) {
-        Some(fingerprint) => key.with_fingerprint(fingerprint),
-        None => by_bytes.clone(),
-    };
+    let [by_value, by_bytes] = with_fingerprints(key, body);
     Ok(if node.upgrade().has_agreed_schema() {
         [by_value, by_bytes]
     } else {

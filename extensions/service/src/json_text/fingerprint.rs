@@ -1,7 +1,9 @@
-//! [`fingerprint`]: a digest of a JSON value that does not depend on its layout.
+//! The fingerprint of a command with an idempotency key: a digest of a JSON value that does not depend on its layout.
 
 use std::cell::RefCell;
 
+use quorate::runtime::IdempotencyKey;
+use quorate_net::saved;
 use quorate_serde_check::canonical::digest;
 use serde::ser::{Error, Serialize, SerializeMap, SerializeSeq, Serializer};
 
@@ -10,12 +12,23 @@ use super::{Token, Tokens};
 /// Maximum number of nested arrays and objects, which bounds the recursion.
 const DEPTH_MAX: usize = 128;
 
+/// Returns `key` with each fingerprint that the gateway or `call` may have stored for `body`: that
+/// of its value, and that of its bytes, which release 0.1.3 uses.
+pub(crate) fn with_fingerprints(key: IdempotencyKey, body: &[u8]) -> [IdempotencyKey; 2] {
+    let by_bytes = key.clone().with_fingerprint(body.trim_ascii());
+    let by_value = match saved::text(body).and_then(|text| fingerprint(&text)) {
+        Some(fingerprint) => key.with_fingerprint(fingerprint),
+        None => by_bytes.clone(),
+    };
+    [by_value, by_bytes]
+}
+
 /// Returns the digest of the value in `text`. It ignores whitespace, the order of fields, escapes,
 /// and the notation of numbers. Returns `None` if the value is incomplete or nested too deeply.
 ///
 /// Clusters store the digest with their idempotency keys, so it must never change. It is not that
 /// of the parsed command, to which a newer version of the service may add a field.
-pub(crate) fn fingerprint(text: &str) -> Option<[u8; 32]> {
+fn fingerprint(text: &str) -> Option<[u8; 32]> {
     let mut tokens = Tokens::new(text);
     let value = Value {
         first: tokens.next()?,

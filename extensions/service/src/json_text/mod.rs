@@ -7,9 +7,20 @@ mod fields;
 mod fingerprint;
 
 pub(crate) use self::fields::{UnknownField, check_fields};
-pub(crate) use self::fingerprint::fingerprint;
+pub(crate) use self::fingerprint::with_fingerprints;
 
 const WHITESPACE: [char; 4] = [' ', '\t', '\r', '\n'];
+
+/// Returns the number of objects and arrays that `line` opens, minus the number that it closes.
+#[cfg(feature = "program")]
+pub(crate) fn depth_change(line: &str) -> i64 {
+    let change = |token| match token {
+        Token::Object | Token::Array => 1,
+        Token::End => -1,
+        _ => 0,
+    };
+    Tokens::new(line).map(change).sum()
+}
 
 /// A part of a JSON text.
 enum Token<'a> {

@@ -403,7 +403,9 @@ fn no_member() -> Error {
 async fn send_call(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
     match remote.call(&Call::Admin(call.clone())).await? {
         Reply::Query(response) => Ok(response),
-        Reply::Session(..) => Err(invalid(WireError("a response to another request"))),
+        Reply::Session(..) | Reply::Keyed(..) => {
+            Err(invalid(WireError("a response to another request")))
+        }
     }
 }
 

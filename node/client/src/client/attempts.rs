@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_consensus_api::{Error, Time};
 use quorate_lock::lock;
 use quorate_retry::{Backoff, FailureKind, Retry, RetrySafety};
-use tokio::time::{Instant, sleep};
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::config::ClientConfig;
 
@@ -59,6 +60,14 @@ impl Attempts {
     pub(crate) fn position(&mut self, is_avoided: impl Fn(usize) -> bool) -> usize {
         self.retry.skip_avoided(is_avoided);
         self.retry.target()
+    }
+
+    /// Waits for `turn`, which acquires the lock that orders a client's commands.
+    pub(crate) async fn wait_for_turn<T>(&self, turn: impl Future<Output = T>) -> Result<T, Error> {
+        // A task that has used up its budget would join the lock's queue after later commands.
+        timeout(self.time_left(), unconstrained(turn))
+            .await
+            .map_err(|_| self.timeout_error())
     }
 
     /// Returns whether any attempt may have been applied.

@@ -23,6 +23,8 @@ use crate::protocol::wire::{self, Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX, Repl
 const QUEUE_MAX: usize = 256;
 
 const CONNECTION_LOST: &str = "the connection to the member that was asked broke";
+const TAKES_NO_KEYS: &str =
+    "it runs quorate 0.1.3, whose client port takes no idempotency key; upgrade the members";
 
 /// The requests of a connection that wait for a reply.
 #[derive(Debug)]
@@ -103,10 +105,23 @@ impl Connection {
         if !schema.is_known() || lock(&self.checked).as_ref().is_some_and(is_same) {
             return Ok(());
         }
-        let request = || Box::pin(self.request_schema());
-        schema.check(self.member_schema.get_or_try_init(request).await?)?;
+        schema.check(self.member_schema().await?)?;
         *lock(&self.checked) = Some(schema.clone());
         Ok(())
+    }
+
+    /// Fails if the member runs release 0.1.3, which would close the connection at a command with
+    /// an idempotency key. The client then tries another member.
+    pub(crate) async fn check_takes_keys(&self) -> Result<(), Error> {
+        if ClientSchema::is_schema(self.member_schema().await?) {
+            return Ok(());
+        }
+        Err(Error::handshake_failed(&self.address, TAKES_NO_KEYS))
+    }
+
+    async fn member_schema(&self) -> Result<&Bytes, Error> {
+        let request = || Box::pin(self.request_schema());
+        self.member_schema.get_or_try_init(request).await
     }
 
     /// Returns the member's schema. No error means that a request may have been applied.

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use quorate_consensus_api::{Error, NodeId, Queryable, SessionOp};
 use quorate_node::Node;
 
+use crate::keyed::run_keyed;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::schema::ClientSchema;
 use crate::query::run_query;
@@ -103,6 +104,10 @@ async fn execute<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result
         }
         Request::Query { level, query } => {
             run_query(node, level, query, Ok).await.map(Reply::Query)
+        }
+        Request::Keyed { key, command } => {
+            let (index, answer) = run_keyed(node, key, command).await?;
+            Ok(Reply::Keyed(index, answer))
         }
     }
 }

@@ -36,9 +36,8 @@ pub(super) async fn hedged(
         (Ok(reply), _) if is_complete(&reply) => Ok(Winner::First(reply)),
         (_, Ok(reply)) => Ok(Winner::Second(reply)),
         (Ok(reply), Err(_)) => Ok(Winner::First(reply)),
-        (Err(first), Err(second)) if second.may_have_happened() && !first.may_have_happened() => {
-            Err(second)
-        }
+        (Err(first @ Error::OutcomeUnknown { .. }), Err(_)) => Err(first),
+        (Err(_), Err(second @ Error::OutcomeUnknown { .. })) => Err(second),
         (Err(first), Err(_)) => Err(first),
     }
 }
@@ -67,6 +66,14 @@ mod tests {
     async fn answer_after(seconds: u64, answer: SessionAnswer) -> Result<Reply, Error> {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         Ok(Reply::Session(Index(1), answer))
+    }
+
+    #[tokio::test]
+    async fn expired_session_does_not_hide_unknown_outcome() {
+        let session = quorate_consensus_api::SessionId::default();
+        let first = pin!(async { Err(Error::SessionExpired { session }) });
+        let ended = hedged(first, async { Err(Error::outcome_unknown("")) }).await;
+        assert!(matches!(ended, Err(Error::OutcomeUnknown { .. })));
     }
 
     #[tokio::test(start_paused = true)]

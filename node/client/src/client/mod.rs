@@ -11,6 +11,7 @@ mod following;
 pub(crate) mod handshake;
 mod hedge;
 mod identity;
+mod keyed;
 mod members;
 pub(crate) mod remote;
 mod session;
@@ -33,7 +34,7 @@ use quorate_consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE
 use quorate_consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
 use quorate_lock::lock;
 use quorate_node::{ReadLevel, SessionAnswer};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, RwLock};
 use tokio::time::timeout;
 
 use crate::client::attempts::{Attempts, NO_RESPONSE, SessionFailure};
@@ -59,7 +60,8 @@ const UNANSWERED: Error = Error::outcome_unknown(NO_RESPONSE);
 /// response was therefore applied exactly once, despite lost responses, restarts and leader
 /// changes. A command that returns an error was applied at most once; see
 /// [`Error::may_have_happened`]. Dropping the future abandons the command, which is then applied at
-/// most once. Concurrent commands may be applied in any order.
+/// most once. Concurrent commands may be applied in any order, unless they [have an idempotency
+/// key](Self::execute_with_key).
 ///
 /// Reads are distributed over the members round-robin. After a member has timed out or reported
 /// [`Error::Lagging`], commands and reads try the other members first, for 10 times as long as the
@@ -93,6 +95,9 @@ struct Shared {
     reads: AtomicUsize,
     /// The highest index at which a command of this client was applied.
     written: AtomicU64,
+    /// Orders the commands. A command with an idempotency key holds this fair lock alone, and the
+    /// other commands share it.
+    order: RwLock<()>,
     session: Mutex<Option<Arc<Session>>>,
     session_failure: Arc<SessionFailure>,
 }
@@ -204,7 +209,8 @@ impl<S: Queryable> Client<S> {
     /// that no member reported the outcome within the [request
     /// timeout](ClientConfig::request_timeout). [`Error::Unreachable`] states why no member was
     /// reached. Any other timeout returns the cause that a member has reported, such as
-    /// [`Error::Busy`] or [`Error::StorageFull`].
+    /// [`Error::Busy`] or [`Error::StorageFull`]. Another call is a new command, so use
+    /// [`execute_with_key`](Self::execute_with_key) if you repeat calls.
     pub async fn execute(&self, command: &S::Command) -> Result<S::Response, Error> {
         let (index, response) = self.shared.execute_boxed(encode(command)?).await?;
         self.shared.written.fetch_max(index.0, Ordering::Relaxed);
@@ -289,6 +295,7 @@ impl Shared {
             config,
             reads: AtomicUsize::new(0),
             written: AtomicU64::new(0),
+            order: RwLock::new(()),
             session: Mutex::new(None),
             session_failure: Arc::default(),
         }
@@ -298,6 +305,15 @@ impl Shared {
     fn attempts(&self) -> Attempts {
         self.attempts_from(self.members.preferred())
             .in_session(self.session_failure.clone())
+    }
+
+    /// Starts a request like [`attempts`](Self::attempts), which ends after at most `limit`.
+    fn attempts_within(&self, limit: Duration) -> Attempts {
+        let mut config = self.config.clone();
+        config.request_timeout = config.request_timeout.min(limit);
+        let first = self.members.preferred();
+        self.update_members();
+        Attempts::new(&config, first, self.members.count()).in_session(self.session_failure.clone())
     }
 
     /// Starts a request at the position `first` of the current member list.
@@ -332,6 +348,7 @@ impl Shared {
 
     async fn execute(&self, command: Bytes) -> Result<(Index, Bytes), Error> {
         let mut attempts = self.attempts();
+        let _turn = attempts.wait_for_turn(self.order.read()).await?;
         loop {
             let session = self.session(&mut attempts).await?;
             let number = timeout(attempts.time_left(), session.next_sequence())
@@ -381,7 +398,9 @@ impl Shared {
             };
             match self.attempt(request, attempts).await {
                 Ok(Reply::Session(index, response)) => return Ok((index, response)),
-                Ok(Reply::Query(_)) => self.prepare_retry(UNANSWERED, attempts).await?,
+                Ok(Reply::Query(_) | Reply::Keyed(..)) => {
+                    self.prepare_retry(UNANSWERED, attempts).await?;
+                }
                 Err(error) => self.prepare_retry(error, attempts).await?,
             }
         }
@@ -454,7 +473,7 @@ impl Shared {
                 .await;
             match result {
                 Ok(Reply::Session(index, response)) => return Ok((index, response)),
-                Ok(Reply::Query(_)) | Err(Error::OutcomeUnknown { .. }) => {
+                Ok(Reply::Query(_) | Reply::Keyed(..)) | Err(Error::OutcomeUnknown { .. }) => {
                     self.prepare_retry(attempts.silence_error(), attempts)
                         .await?;
                 }
@@ -480,7 +499,7 @@ impl Shared {
                 .await;
             match result {
                 Ok(Reply::Query(response)) => return Ok(response),
-                Ok(Reply::Session(..)) | Err(Error::OutcomeUnknown { .. }) => {
+                Ok(Reply::Session(..) | Reply::Keyed(..)) | Err(Error::OutcomeUnknown { .. }) => {
                     let mut error = attempts.silence_error();
                     if has_short_deadline && attempts.time_left().is_zero() {
                         error = name_index(level, error);
@@ -547,7 +566,7 @@ impl Shared {
         let reply = result.unwrap_or(Err(UNANSWERED));
         self.members
             .record_attempt(*id, began, reply.as_ref().err());
-        if reply.is_ok() && matches!(request, Request::Session { .. }) {
+        if reply.is_ok() && !matches!(request, Request::Query { .. }) {
             self.members.record_accepted(member);
         }
         reply

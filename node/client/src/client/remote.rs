@@ -396,6 +396,9 @@ impl Remote {
                 .await
                 .map_err(clear_reason)?;
         }
+        if matches!(call, Call::Request(Request::Keyed { .. })) {
+            connection.check_takes_keys().await.map_err(clear_reason)?;
+        }
         let frame = connection.ask(call).await.map_err(clear_reason)?;
         let (leader, reply) = frame.result;
         *lock(&self.leader) = leader;
@@ -408,7 +411,9 @@ impl Remote {
         let frame = self.connection().await?.ask(&Call::Admin(call)).await?;
         match frame.result.1? {
             Reply::Query(response) => Ok(response),
-            Reply::Session(..) => Err(self.inner.unreachable("its response is invalid")),
+            Reply::Session(..) | Reply::Keyed(..) => {
+                Err(self.inner.unreachable("its response is invalid"))
+            }
         }
     }
 

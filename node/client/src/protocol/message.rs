@@ -5,6 +5,8 @@ use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{Error, Index, Payload, SessionOp};
 use quorate_node::{ReadLevel, SessionAnswer};
 
+use crate::protocol::keyed::KeyedAnswer;
+
 /// A client's request to a member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
@@ -22,6 +24,13 @@ pub enum Request {
         /// The encoded query.
         query: Bytes,
     },
+    /// A command with an idempotency key.
+    Keyed {
+        /// The hashes of the key and of its fingerprint, as the log stores them.
+        key: [u8; 28],
+        /// The encoded command.
+        command: Bytes,
+    },
 }
 
 /// A member's reply to a [`Request`].
@@ -31,6 +40,8 @@ pub enum Reply {
     Session(Index, SessionAnswer),
     /// The encoded result of a query.
     Query(Bytes),
+    /// The reply to a command with an idempotency key: the index of this attempt, and its result.
+    Keyed(Index, KeyedAnswer),
 }
 
 /// Encodes a command, a query or a query result.

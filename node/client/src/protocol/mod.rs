@@ -7,6 +7,7 @@ pub(crate) mod digest;
 pub(crate) mod extension;
 pub(crate) mod groups;
 pub(crate) mod keepalive;
+pub(crate) mod keyed;
 pub(crate) mod message;
 pub(crate) mod no_group;
 pub(crate) mod permission;

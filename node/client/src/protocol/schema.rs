@@ -29,6 +29,11 @@ impl ClientSchema {
         self.0.iter().any(TypeSchema::is_known)
     }
 
+    /// Returns whether `response` is a schema, which a member of release 0.1.3 never sends.
+    pub(crate) fn is_schema(response: &[u8]) -> bool {
+        response.starts_with(MAGIC)
+    }
+
     /// Encodes the schema of a member for its clients.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::from(&MAGIC[..]);

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_consensus_api::{Error, GroupId, Index, NodeId, Role, SessionId, SessionOp};
-use quorate_node::{ReadLevel, SessionAnswer};
+use quorate_node::internal::key_hashes;
+use quorate_node::{IdempotencyKey, ReadLevel, SessionAnswer};
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::digest::ReplicaDigest;
 use crate::protocol::groups::{self, GroupStatus};
+use crate::protocol::keyed::KeyedAnswer;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::wire::{
     Call, HEADER_BYTES, ReplyFrame, decode_call, decode_reply, encode_call, encode_reply,
@@ -98,6 +100,27 @@ fn requests_match_golden_bytes() {
             .into(),
             digits,
         );
+    }
+}
+
+#[test]
+fn keyed_messages_match_golden_bytes() {
+    let key = key_hashes(&IdempotencyKey::new("abc").unwrap(), b"");
+    let command = "x".into();
+    assert_call(
+        Request::Keyed { key, command }.into(),
+        "07 ba7816bf8f01cfea414140de5dae2223 e3b0c44298fc1c149afbf4c8 78",
+    );
+    for (answer, digits) in [
+        (KeyedAnswer::Applied(Some("x".into())), "01 78"),
+        (KeyedAnswer::Replayed(Some(Bytes::new())), "02"),
+        (KeyedAnswer::Applied(None), "03"),
+        (KeyedAnswer::Replayed(None), "04"),
+        (KeyedAnswer::KeyReused, "05"),
+        (KeyedAnswer::TooManyKeys, "06"),
+    ] {
+        let digits = format!("07 0900000000000000 {digits}");
+        assert_reply(Ok(Reply::Keyed(Index(9), answer)), &digits);
     }
 }
 

@@ -36,6 +36,8 @@
 //!                               u8 6 error       u8 code, u64, u64, then its text; for `NoLeader`, why there is no leader
 //!     5  chunk of a backup      its bytes; from a member before the reply; from a client after the reply, ended by an empty chunk
 //!     6  extension request      the encoded request; the reply has the same format as for a query
+//!     7  command with a key     28 bytes: the hashes of the key and of its fingerprint, then the command;
+//!                               the reply has u8 7, and the fields in `keyed`
 //!     11 cancellation           from a client: cancels the read with this number;
 //!                               from a member: the response to a status call followed by u8 11
 //! ```
@@ -56,6 +58,7 @@ use quorate_node::internal::AdminRefusal;
 use quorate_node::{ReadLevel, SessionAnswer};
 
 use crate::protocol::admin_call::AdminCall;
+use crate::protocol::keyed;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::permission::Permission;
 use crate::protocol::stall::Stall;
@@ -129,7 +132,9 @@ impl Call {
     pub(crate) const fn permission(&self) -> Option<Permission> {
         match self {
             Self::Request(Request::Query { .. }) => Some(Permission::Read),
-            Self::Request(Request::Session { .. }) => Some(Permission::Write),
+            Self::Request(Request::Session { .. } | Request::Keyed { .. }) => {
+                Some(Permission::Write)
+            }
             Self::Admin(call) => Some(call.permission()),
             Self::Extension(_) => None,
         }
@@ -195,12 +200,13 @@ wire!(enum Call {
 } put(out) {
     Self::Request(request) => request.put_fields(out),
 } take(from) {
-    kind @ (1 | 2) => Self::Request(Request::take_fields(kind, from)?),
+    kind @ (1 | 2 | 7) => Self::Request(Request::take_fields(kind, from)?),
 });
 
 wire!(enum Request {
     1 => Session { op as SessionHeader, command as Rest },
     2 => Query { level as Level, query as Rest },
+    7 => Keyed { key, command as Rest },
 });
 
 /// A [`SessionOp`] in the encoding that it also has in the log.
@@ -273,6 +279,7 @@ const CARRIED_OUT: u8 = 3;
 const CLOSED: u8 = 4;
 const QUERY_RESULT: u8 = 5;
 const ERROR: u8 = 6;
+const KEYED: u8 = 7;
 
 /// Encodes a reply as a frame. `reason` is appended to a `NoLeader` error.
 pub(crate) fn encode_reply(number: u64, (leader, reply): &CallResult, reason: &str) -> Bytes {
@@ -293,6 +300,10 @@ pub(crate) fn encode_reply(number: u64, (leader, reply): &CallResult, reason: &s
             Ok(Reply::Query(response)) => {
                 QUERY_RESULT.put(out);
                 Rest::put(response, out);
+            }
+            Ok(Reply::Keyed(index, answer)) => {
+                KEYED.put(out);
+                keyed::put(*index, answer, out);
             }
             Err(error) => {
                 ERROR.put(out);
@@ -339,6 +350,10 @@ pub(crate) fn decode_reply(mut contents: Bytes) -> Result<ReplyFrame, WireError>
         )),
         CLOSED => Ok(Reply::Session(Index::take(from)?, SessionAnswer::Closed)),
         QUERY_RESULT => Ok(Reply::Query(Rest::take(from)?)),
+        KEYED => {
+            let (index, answer) = keyed::take(from)?;
+            Ok(Reply::Keyed(index, answer))
+        }
         ERROR => {
             let error = get_error(from)?;
             if matches!(error, Error::NoLeader { .. }) && !from.is_empty() {

@@ -12,7 +12,9 @@ use quorate_node::internal::{AnyNode, NodeInternals};
 use quorate_node::{HealthCheckGuard, Node, ReadLevel, SessionAnswer, Status};
 use tokio::sync::watch;
 
+use crate::keyed::run_keyed;
 use crate::protocol::admin_call::AdminCall;
+use crate::protocol::keyed::KeyedAnswer;
 use crate::protocol::message::{Reply, Request};
 use crate::protocol::permission::Permission;
 use crate::protocol::schema::ClientSchema;
@@ -187,6 +189,12 @@ async fn handle_call(
                     Ok(Reply::Session(index, response))
                 })
         }
+        Call::Request(Request::Keyed { key, command }) => {
+            let bytes = command.len();
+            let propose = || run_keyed(&server.node, key, command);
+            let result = server.shedder.run(bytes, propose).await.flatten();
+            result.map(|(index, answer)| Reply::Keyed(index, within_limit(answer)))
+        }
         Call::Admin(AdminCall::Backup { is_local }) => {
             send_backup(&server.node, is_local, caller.number, caller.replies)
                 .await
@@ -204,6 +212,16 @@ async fn handle_call(
         }),
     };
     (reply, reserved)
+}
+
+/// Drops a response that no frame can hold. A cached response is far smaller.
+fn within_limit(answer: KeyedAnswer) -> KeyedAnswer {
+    match answer {
+        KeyedAnswer::Applied(response) => {
+            KeyedAnswer::Applied(response.filter(|it| it.len() <= wire::RESPONSE_BYTES_MAX))
+        }
+        answer => answer,
+    }
 }
 
 /// Reserves budget for a query result, or drops the result. Must run inside the query: the node

@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 /// The first byte of a [`KeyHeader`].
 const KEYED: u8 = 5;
 /// Size in bytes of an encoded [`KeyHeader`].
-const KEYED_BYTES: usize = 1 + size_of::<KeyHash>() + size_of::<FingerprintHash>();
+const KEYED_BYTES: usize = 1 + KeyHeader::BYTES;
 
 // The limit of a command's size leaves room only for a `SessionOp`.
 const _: () = assert!(KEYED_BYTES <= SessionOp::BYTES_MAX);
@@ -32,6 +32,26 @@ pub struct KeyHeader {
 }
 
 impl KeyHeader {
+    /// Size in bytes of both hashes.
+    pub const BYTES: usize = size_of::<KeyHash>() + size_of::<FingerprintHash>();
+
+    /// Returns the hash of the key, followed by the hash of the fingerprint.
+    pub fn to_bytes(self) -> [u8; Self::BYTES] {
+        let mut bytes = [0; Self::BYTES];
+        let (key, fingerprint) = bytes.split_at_mut(size_of::<KeyHash>());
+        key.copy_from_slice(&self.key);
+        fingerprint.copy_from_slice(&self.fingerprint);
+        bytes
+    }
+
+    /// Reverses [`to_bytes`](Self::to_bytes).
+    pub fn from_bytes(bytes: [u8; Self::BYTES]) -> Self {
+        Self {
+            key: std::array::from_fn(|at| bytes[at]),
+            fingerprint: std::array::from_fn(|at| bytes[size_of::<KeyHash>() + at]),
+        }
+    }
+
     /// Hashes a key and a fingerprint.
     pub fn new(key: &[u8], fingerprint: &[u8]) -> Self {
         Self {

@@ -123,6 +123,13 @@ impl Versions {
         self.is_ahead() && !members.members().any(is_behind)
     }
 
+    /// Returns whether an agreement on idempotency keys is still expected. After the request
+    /// timeout it is not, so a member that stays down delays the commands only once. The applier
+    /// then refuses each command with a key.
+    pub(crate) const fn awaits_keys(&self) -> bool {
+        !self.agreed.has_keys() && self.waited.is_none()
+    }
+
     pub(crate) fn next_deadline(&self) -> Time {
         let checks = self.decode_checks.as_ref();
         self.deadline

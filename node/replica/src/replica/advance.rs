@@ -174,6 +174,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn propose_queued(&mut self) {
         let effective = self.engine.membership();
         let proposals = &mut self.requests.proposals;
+        proposals.set_awaits_keys(self.members.versions.awaits_keys());
         if !self.members.is_steady()
             && !self
                 .members

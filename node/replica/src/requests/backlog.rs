@@ -56,6 +56,8 @@ pub(super) struct Backlog<P> {
     pub(super) proposals: BTreeMap<InternalProposal, (Time, Bytes)>,
     pub(super) internal_commands: Queue<P>,
     pub(super) client_commands: Queue<P>,
+    /// Whether the members are about to agree on idempotency keys.
+    pub(super) awaits_keys: bool,
     /// The position of the next turn in [`ROUND`].
     turn: usize,
 }
@@ -66,6 +68,7 @@ impl<P> Backlog<P> {
             proposals: BTreeMap::new(),
             internal_commands: Queue::new(),
             client_commands: Queue::new(),
+            awaits_keys: false,
             turn: 0,
         }
     }
@@ -95,13 +98,22 @@ impl<P> Backlog<P> {
         }
         if !self.has_internal_work() {
             self.turn = 0;
-            return self.client_commands.next(bytes_max);
+            return self.next_of_clients(bytes_max);
         }
         let batch = (0..ROUND.len()).find_map(|_| self.take_turn(bytes_max));
         if self.is_empty() {
             self.turn = 0;
         }
         batch
+    }
+
+    /// Removes the next batch of clients' commands. While a command waits for the agreement on its
+    /// key, all of them wait, so that they keep their order.
+    fn next_of_clients(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {
+        if self.awaits_keys && self.client_commands.has_keyed() {
+            return None;
+        }
+        self.client_commands.next(bytes_max)
     }
 
     /// Removes the batch of the source whose turn it is, and passes the turn on.
@@ -115,7 +127,7 @@ impl<P> Backlog<P> {
                 Some(ProposalBatch::new(kind, 1, body, Vec::new(), deadline))
             }
             Source::InternalCommands => self.internal_commands.next(bytes_max),
-            Source::ClientCommands => self.client_commands.next(bytes_max),
+            Source::ClientCommands => self.next_of_clients(bytes_max),
         }
     }
 }

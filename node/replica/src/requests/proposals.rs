@@ -122,6 +122,11 @@ impl<P> Proposals<P> {
             .push(command, ticket, deadline);
     }
 
+    /// Sets whether a command with an idempotency key waits for the members' agreement on keys.
+    pub(crate) const fn set_awaits_keys(&mut self, awaits_keys: bool) {
+        self.backlog.awaits_keys = awaits_keys;
+    }
+
     /// Queues an internal proposal, which no client waits for.
     pub(crate) fn push_internal(&mut self, now: Time, kind: InternalProposal, body: Bytes) {
         self.backlog

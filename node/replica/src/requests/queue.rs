@@ -270,6 +270,14 @@ impl<P> Queue<P> {
         self.queued.is_empty()
     }
 
+    /// Returns whether any command has an idempotency key.
+    pub(crate) fn has_keyed(&self) -> bool {
+        self.queued.iter().any(|queued| match &queued.request {
+            QueuedCommand::InSession(header, _) => matches!(**header, RequestHeader::Keyed(_)),
+            QueuedCommand::Command(_) | QueuedCommand::Batch(..) => false,
+        })
+    }
+
     /// Removes the commands for the next entry: as many as fit into `bytes_max`, and at least one.
     /// An atomic batch is never split.
     pub(crate) fn next(&mut self, bytes_max: usize) -> Option<ProposalBatch<P>> {

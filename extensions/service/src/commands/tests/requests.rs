@@ -2,10 +2,12 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use quorate::runtime::IdempotencyKey;
 
 use super::Shell;
-use super::machines::{in_memory, on_disk};
+use super::machines::{Command, in_memory, on_disk};
 use crate::commands::json;
+use crate::json_text::with_fingerprints;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn call_and_query_accept_what_people_type() {
@@ -50,6 +52,42 @@ async fn call_exit_code_says_what_was_applied() {
     assert_eq!((ran.code, &*ran.out), (0, "\"Pairs({(1, 2): 3})\"\n"));
     assert!(ran.err.contains("the command was applied"), "{ran:?}");
     shell.fails("call Secret --json", 4, r#""may_have_happened":true"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_with_key_applies_each_command_once() {
+    let mut shell = Shell::new(&in_memory());
+    let _member = shell.serve(&in_memory(), "a", "data").await;
+    let call = "call --idempotency-key import";
+    let ran = shell.run_with_input(call, "{\"Add\":1}\n{\"Add\":1}\n{\"Add\":");
+    assert!(ran.code == 5 && ran.err.contains("line 3 of"), "{ran:?}");
+    let ran = shell.run_with_input(call, "{\n  \"Add\": 1\n}\n\n{\"Add\":1}\n{\"Add\":1}");
+    let totals = "{\"Total\":1}\n{\"Total\":2}\n{\"Total\":3}\n";
+    assert_eq!((ran.code, &*ran.out), (0, totals));
+    assert_eq!(ran.err.matches("an earlier attempt").count(), 2, "{ran:?}");
+    shell.fails(&format!(r#"{call} {{"Add":2}}"#), 1, "was applied; for a");
+    shell.fails("call --idempotency-key= Pairs", 2, "use 1 to 255 bytes");
+    assert_eq!(shell.ok("query Total"), "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn call_and_gateway_share_their_keys() {
+    let mut shell = Shell::new(&in_memory());
+    let member = shell.serve(&in_memory(), "a", "data").await;
+    let as_gateway = async |key: &str, body: &str, fingerprint: usize, command| {
+        let keys = with_fingerprints(IdempotencyKey::new(key).unwrap(), body.as_bytes());
+        let key = keys[fingerprint].clone();
+        let keyed = member.node.propose_with_key(key, command).await;
+        keyed.unwrap().is_replayed
+    };
+    // A gateway of release 0.1.3 has stored the second fingerprint.
+    for (key, fingerprint, body) in [("new", 0, r#"{ "Add": 5 }"#), ("old", 1, r#"{"Add":5}"#)] {
+        assert!(!as_gateway(key, body, fingerprint, Command::Add(5)).await);
+        shell.ok(&format!(r#"call --idempotency-key {key} {{"Add":5}}"#));
+    }
+    assert_eq!(shell.ok("query Total"), "10");
+    shell.ok("call --idempotency-key bare Pairs");
+    assert!(as_gateway("bare", r#""Pairs""#, 0, Command::Pairs).await);
 }
 
 proptest! {

@@ -31,7 +31,9 @@ impl Endpoint for Member {
                 op: SessionOp::Open { .. },
                 ..
             } => SessionAnswer::Opened(SessionId::default()),
-            Request::Session { .. } => SessionAnswer::Answered(encode(&0_u64)?),
+            Request::Session { .. } | Request::Keyed { .. } => {
+                SessionAnswer::Answered(encode(&0_u64)?)
+            }
         };
         Ok(Reply::Session(Index(1), answer))
     }
