@@ -73,7 +73,7 @@ fn variable_that_would_be_ignored_stops_start() {
         assert!(message.contains(expected), "{variable}: {message}");
     }
     for (variable, expected) in [
-        ("KV_REQUIREPAS", "mean KV_REQUIREPASS?"),
+        ("KV_REQUIREPAS", "mean KV_REQUIREPASS or"),
         ("KV_REQUIREPASS", "`serve` reads KV_REQUIREPASS"),
     ] {
         let mut local = kv();
