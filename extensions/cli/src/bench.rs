@@ -281,7 +281,7 @@ impl Bench<'_> {
         if self.is_json {
             return Ok(());
         }
-        print(text)
+        print(&format!("{text}\n"))
     }
 
     fn to_json(&self, endpoint: &str, is_complete: bool) -> serde_json::Value {
