@@ -298,7 +298,7 @@ fn key_of_invalid_length_is_refused() {
 }
 
 pub(crate) async fn first_key_keeps_order_of_calls<E: Engine>() {
-    let config = NodeConfig::default().request_timeout(Duration::from_secs(60));
+    let config = NodeConfig::default().request_timeout(Duration::from_secs(20));
     let setup = ClusterSetup::<E>::new("jobs", [1, 2, 3]).config(config);
     // The members cannot agree on keys before the other two have started.
     let node = setup.start_node(1, <Jobs>::default());
@@ -308,5 +308,5 @@ pub(crate) async fn first_key_keeps_order_of_calls<E: Engine>() {
     // The later call does not depend on anybody polling the first call.
     assert_eq!(second.await.unwrap().0, 2);
     assert_eq!(first.await.unwrap().response.0, 1);
-    stop(others.into_iter().chain([node]).collect::<Vec<_>>()).await;
+    join_all(others.iter().chain([&node]).map(Node::shutdown)).await;
 }
