@@ -82,7 +82,9 @@ impl Options {
             passwords::refuse_in_arguments(&words)
                 .map_err(|message| clap::Error::raw(ErrorKind::ArgumentConflict, message + "\n"))?;
         }
-        if let Some((name @ ("serve" | "node" | "join"), given)) = matches.subcommand() {
+        // Without a subcommand, the program runs three members.
+        let (name, given) = matches.subcommand().unwrap_or(("", &matches));
+        if matches!(name, "" | "serve" | "node" | "join") {
             if name != "serve" {
                 settings::refuse_unread(&serve, SETTINGS_PREFIX, given)?;
             }
