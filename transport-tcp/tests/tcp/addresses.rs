@@ -27,10 +27,8 @@ async fn ipv6_peers_connect() {
     };
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     assert!(peers.iter().all(|(_, address)| address.is_ipv6()));
-    let [mut a, mut b] = [(1, a), (2, b)].map(|(node, listener)| {
-        let transport = listener.with_peers(node, peers).with_config(config());
-        Member::attach(transport.insecure(true), &identity(node))
-    });
+    let mut a = Member::start(a, &identity(1), &peers, config());
+    let mut b = Member::start(b, &identity(2), &peers, config());
     a.exchange_frames(&mut b).await;
 }
 
@@ -42,8 +40,10 @@ async fn wildcard_listener_is_reached_at_specific_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let at = |bound: SocketAddr| SocketAddr::from(([127, 0, 0, 1], bound.port()));
     let peers = [(1, at(a.local_addr())), (2, at(b.local_addr()))];
-    let mut a = Member::start(a, &identity(1), &peers, config());
-    let mut b = Member::start(b, &identity(2), &peers, config());
+    let [mut a, mut b] = [(1, a), (2, b)].map(|(node, listener)| {
+        let transport = listener.with_peers(node, peers).with_config(config());
+        Member::attach(transport.insecure(true), &identity(node))
+    });
     a.exchange_frames(&mut b).await;
     assert_eq!(
         *a.tcp.peers()[0].address,

@@ -540,7 +540,7 @@ async fn optional_tls_checks_secret_on_plain_connection() {
 #[tokio::test]
 async fn port_for_other_machines_needs_required_credential_or_insecure() {
     let tls = Authority::default().tls(&name(1));
-    let secret = quorate_transport_tcp::Secret::new([1; 32]).unwrap();
+    let secret = Secret::new([1; 32]).unwrap();
     let wildcard = async || {
         Tcp::listen("0.0.0.0:0")
             .await

@@ -9,7 +9,8 @@ use quorate::Tcp;
 use quorate::admin::AdminClient;
 use quorate::transport::Secret;
 use quorate_consensus_api::{
-    ClusterName, ConnectionState, EngineName, Identity, Incarnation, NodeId, StoreId, Transport,
+    ClusterName, ConnectionState, EngineName, Identity, Incarnation, NodeId, PeerRefusalKind,
+    StoreId, Transport,
 };
 use quorate_discovery::DiscoveryConfig;
 use quorate_net::tls::{authorities, caller};
@@ -45,6 +46,8 @@ impl Protocol {
         let secret = credential.map(|it| Secret::new(it).unwrap());
         let plain = || connect(target.address);
         match self {
+            // The library's client would retry until its timeout.
+            Self::Client if plain().is_err() => false,
             Self::Member => block_on(connect_as_member(target, secret)),
             Self::Gossip => block_on(gossip(target, secret)),
             Self::Client => block_on(async {
@@ -126,7 +129,12 @@ async fn connect_as_member(target: &Target<'_>, secret: Option<Secret>) -> bool 
     transport.attach(&identity).unwrap();
     eventually("the end of the handshake", async || {
         let peer = transport.peers().pop()?;
-        (peer.reach != ConnectionState::Untried).then_some(peer.reach == ConnectionState::Open)
+        // A member refuses an unknown ID only after it has accepted the credential.
+        let is_accepted = peer.reach == ConnectionState::Open
+            || peer
+                .refusal
+                .is_some_and(|it| it.kind == PeerRefusalKind::UnknownPeer);
+        (peer.reach != ConnectionState::Untried).then_some(is_accepted)
     })
     .await
 }
