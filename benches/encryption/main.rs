@@ -73,10 +73,10 @@ async fn measure(
     let remote = Remote::members_with_credentials(CLUSTER, ports, credentials);
     let client = Arc::new(Client::<Sink>::with_config(remote, ClientConfig::default()));
     let command = Raw(vec![7; bytes].into());
-    client.propose(command.clone()).await?;
+    client.execute(&command).await?;
     let write = move |_| {
         let (client, command) = (client.clone(), command.clone());
-        async move { client.propose(command).await.map(drop) }
+        async move { client.execute(&command).await.map(drop) }
     };
     let rate = closed_loop(callers, time, 1, write).await?.per_second;
     for (node, _) in &members {

@@ -91,12 +91,11 @@ impl Acceptor {
         if !self.registry.knows(handshake.peer) {
             return; // the peer was removed during the handshake
         }
-        let revoked = handshake.revoked(&self.registry);
         let grant = handshake.grant.clone();
         let reader = Reader::new(socket, handshake, process, &self.registry);
         let reader = self
             .readers
-            .spawn(grant.run(reader.run(revoked)).in_current_span());
+            .spawn(grant.run(reader.run()).in_current_span());
         if let Some(older) = self.current.insert(key, reader) {
             older.abort();
         }

@@ -137,11 +137,7 @@ impl Dialer {
                 self.on_connected(&handshake);
                 *was_connected = self.purpose == Purpose::Consensus;
                 let since = Instant::now();
-                let revoked = handshake.revoked(&self.registry);
-                let close_reason = tokio::select! {
-                    close_reason = self.serve(socket, handshake, &process, pongs) => close_reason,
-                    close_reason = revoked => close_reason,
-                };
+                let close_reason = self.serve(socket, handshake, &process, pongs).await;
                 // The outbox stays open, and the next connection sends its frames.
                 if !matches!(close_reason, CloseReason::Reloaded) {
                     self.on_disconnected(&close_reason);

@@ -2,7 +2,6 @@
 //! shared secret the Noise handshake follows in a second round trip, with the hellos as its
 //! prologue.
 
-use std::future::pending;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -73,7 +72,7 @@ impl Handshake {
             }
             peer_io.grant = Grant::while_current(secret, key);
         }
-        peer_io.finish(&peer_hello, agreement)
+        peer_io.finish(registry, &peer_hello, agreement)
     }
 
     /// Runs the accepting side of the handshake. Returns the socket for all further frames, and the
@@ -102,23 +101,9 @@ impl Handshake {
             }
             Err(close_reason) => Err(close_reason),
             Ok((agreement, process)) => {
-                let (socket, handshake) = peer_io.finish(&peer_hello, agreement)?;
+                let (socket, handshake) = peer_io.finish(registry, &peer_hello, agreement)?;
                 Ok((socket, handshake, process))
             }
-        }
-    }
-
-    /// Returns a future that completes once this node would refuse this handshake.
-    pub(crate) fn revoked(&self, registry: &Registry) -> impl Future<Output = CloseReason> + use<> {
-        let (me, peer) = (registry.identity.node, self.peer);
-        let is_old = self.agreement.secret_use == SecretUse::Macs;
-        let mut refuses_old = registry.security.refuses_old_members.subscribe();
-        async move {
-            // A node that restarts learns only from its log that all members were upgraded.
-            if is_old && refuses_old.wait_for(|refuses| *refuses).await.is_ok() {
-                return Refusal::OldHandshake { me, peer }.into();
-            }
-            pending().await
         }
     }
 
@@ -192,7 +177,7 @@ fn agreed_secret(
     let security = &registry.security;
     match agreement.secret_use {
         SecretUse::None => Ok(None),
-        SecretUse::Macs if *security.refuses_old_members.borrow() => {
+        SecretUse::Macs if security.old_members.are_refused() => {
             let me = registry.identity.node;
             Err(Refusal::OldHandshake { me, peer })
         }
@@ -260,6 +245,7 @@ impl HandshakeIo {
     /// parameters.
     fn finish(
         self,
+        registry: &Registry,
         peer_hello: &Hello,
         agreement: Agreement,
     ) -> Result<(Socket<ByteStream>, Handshake), CloseReason> {
@@ -268,8 +254,12 @@ impl HandshakeIo {
             mut encoder,
             mut decoder,
             session,
-            grant,
+            mut grant,
         } = self;
+        if agreement.secret_use == SecretUse::Macs {
+            // A node that restarts learns only from its log that all members were upgraded.
+            grant = grant.and(registry.security.old_members.grant());
+        }
         if let Some(session) = session {
             // The decoder would take these unencrypted bytes for frames of the peer.
             if decoder.has_partial_frame() {

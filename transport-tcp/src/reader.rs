@@ -75,13 +75,8 @@ impl Reader {
         }
     }
 
-    /// Reads until the connection ends, or `revoked` completes.
-    pub(crate) async fn run(mut self, revoked: impl Future<Output = CloseReason>) {
-        let close_reason = tokio::select! {
-            close_reason = self.read() => close_reason,
-            close_reason = revoked => close_reason,
-        };
-        match close_reason {
+    pub(crate) async fn run(mut self) {
+        match self.read().await {
             close_reason @ (CloseReason::Frame(_) | CloseReason::IdleTimeout { .. }) => {
                 self.registry
                     .log_closed_connection(self.peer, close_reason.name(), &close_reason);

@@ -1,11 +1,13 @@
 //! [`Security`]: how a node authenticates itself and its peers.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_consensus_api::{Identity, NodeId, TransportError};
+use quorate_net::internal::{Changes, Grant};
 use quorate_net::{ByteStream, Secret, Socket};
-use tokio::sync::watch;
 
 use crate::close_reason::CloseReason;
 use crate::hello::NONCE_BYTES;
@@ -19,10 +21,34 @@ pub(crate) struct Security {
     pub(crate) secret: Option<Secret>,
     /// Whether peers without a secret are accepted too.
     pub(crate) is_secret_optional: bool,
-    /// Whether the handshake of release 0.1.3 is refused. Clones share the value.
-    pub(crate) refuses_old_members: watch::Sender<bool>,
+    pub(crate) old_members: Arc<OldMembers>,
     #[cfg(feature = "tls")]
     pub(crate) tls: Option<Tls>,
+}
+
+/// Whether the handshake of release 0.1.3 is refused.
+#[derive(Default, Debug)]
+pub(crate) struct OldMembers {
+    are_refused: AtomicBool,
+    changes: Changes,
+}
+
+impl OldMembers {
+    pub(crate) fn are_refused(&self) -> bool {
+        self.are_refused.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_refused(&self, are_refused: bool) {
+        if self.are_refused.swap(are_refused, Ordering::SeqCst) != are_refused {
+            self.changes.announce();
+        }
+    }
+
+    /// Returns a grant that lasts while that handshake is accepted.
+    pub(crate) fn grant(self: &Arc<Self>) -> Grant {
+        let this = Arc::clone(self);
+        Grant::new([self.changes.clone()], move || !this.are_refused())
+    }
 }
 
 /// The peers that are unreachable, or whose connection lacks a credential.

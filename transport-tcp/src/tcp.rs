@@ -425,8 +425,7 @@ impl Transport for Tcp {
     }
 
     fn refuse_old_members(&self, refuses: bool) {
-        let changes = |value: &mut bool| std::mem::replace(value, refuses) != refuses;
-        self.security.refuses_old_members.send_if_modified(changes);
+        self.security.old_members.set_refused(refuses);
     }
 
     fn check_health(&self, findings: &mut Findings) {

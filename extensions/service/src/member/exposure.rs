@@ -5,43 +5,19 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use clap::Args;
 use quorate::client::Permission;
 use quorate::health::{Condition, ProblemKind};
-use quorate_net::internal::{Exposure, Port, PortRule, is_loopback};
+use quorate_net::internal::{Exposure, Port, is_loopback};
 use quorate_program::{Explanation, address};
 use tokio::net::lookup_host;
 
+use crate::member::exposure_options::ExposureOptions;
 use crate::member::setup::MemberSetup;
 
 /// The step that protects the member port and gossip.
 const MEMBERS_REMEDY: &str = "pass member.secret to --secret-file";
 /// The step that protects the client port and the gateway.
 pub(crate) const CLIENTS_REMEDY: &str = "pass client.secret to --client-secret-file";
-
-/// The flags that make an exception to the protection of the ports.
-#[derive(Clone, Copy, Default, Debug, Args)]
-#[command(next_help_heading = "Exceptions to the protection of ports")]
-#[non_exhaustive]
-pub struct ExposureOptions {
-    /// Serves other machines also on ports that have no credential. Anybody who reaches such a port
-    /// can read or change all data. The log and the status name these ports.
-    #[arg(long)]
-    pub insecure: bool,
-    /// Lets other machines send passwords without TLS, for example from a proxy that terminates
-    /// TLS. Clients must still authenticate.
-    #[arg(long)]
-    pub plaintext_passwords: bool,
-}
-
-impl ExposureOptions {
-    const fn rule(self) -> PortRule {
-        PortRule {
-            insecure: self.insecure,
-            plaintext_passwords: self.plaintext_passwords,
-        }
-    }
-}
 
 /// A port that a flag opens, before its address is resolved.
 #[derive(Clone, Debug)]

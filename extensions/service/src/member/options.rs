@@ -8,7 +8,7 @@ use quorate_program::{address, node_id};
 use crate::credentials::CredentialOptions;
 use crate::member::common_options::CommonOptions;
 use crate::member::discovery::DiscoveryOptions;
-use crate::member::exposure::ExposureOptions;
+use crate::member::exposure_options::ExposureOptions;
 use crate::member::page::PageOptions;
 use crate::member::peer::Peer;
 

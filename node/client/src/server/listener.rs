@@ -425,11 +425,11 @@ impl Shared {
             }
         };
         tokio::select! {
-                    biased;
-        () = grant.revoked() => {}
-                    () = self.old_clients.track(from, || self.accepts_old_clients()), if is_old => {}
-                    () = serve => {}
-                }
+            biased;
+            () = grant.revoked() => {}
+            () = self.old_clients.track(from, || self.accepts_old_clients()), if is_old => {}
+            () = serve => {}
+        }
     }
 
     /// Serves a connection to the listener itself, which can only list the groups and the

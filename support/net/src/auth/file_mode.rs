@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use crate::auth::secret_file::printable_path;
+use quorate_text::shell_word;
 
 /// Returns the problem and its remedy if all users can read the file at `path`.
 pub(crate) fn require_private(path: &Path) -> Result<(), String> {
     if is_public(path) {
         return Err(format!(
             "all users of this machine can read it; run `chmod o= {}`",
-            printable_path(path)
+            shell_word(&path.to_string_lossy())
         ));
     }
     Ok(())

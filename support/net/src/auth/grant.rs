@@ -25,7 +25,7 @@ impl Changes {
     }
 
     /// Makes all grants check their credential again. The change must be visible already.
-    pub(crate) fn announce(&self) {
+    pub fn announce(&self) {
         self.0.send_replace(());
     }
 }

@@ -7,9 +7,10 @@ use std::{fmt, io, iter};
 use hmac::digest::CtOutput;
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_lock::lock;
+use quorate_text::printable_path;
 use sha2::Sha256;
 
-use crate::auth::secret_file::{SecretFile, Secrets, printable_path};
+use crate::auth::secret_file::{SecretFile, Secrets};
 use crate::auth::{Changes, Grant, saved, secret_list};
 
 const EMPTY: &str = "it is empty; write the password into it";

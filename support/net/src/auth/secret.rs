@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_consensus_api::TransportError;
 use quorate_lock::lock;
+use quorate_text::printable_path;
 use sha2::{Digest, Sha256};
 
 use crate::auth::Changes;
-use crate::auth::secret_file::{SecretFile, Secrets, printable_path};
+use crate::auth::secret_file::{SecretFile, Secrets};
 
 /// Minimum length of a secret. A shorter secret could be brute-forced from a recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::{fs, io, iter};
 
 use encoding_rs::UTF_8;
+use quorate_text::printable_path;
 
 use crate::auth::file_mode::require_private;
 use crate::auth::{saved, secret_list};
-use crate::printable;
 
 /// The mistake of an accepted secret with `#` before or after it.
 const COMMENT: &str =
@@ -110,9 +110,4 @@ impl Secrets {
             }
         })
     }
-}
-
-/// Returns `path` for a message, without control characters.
-pub(crate) fn printable_path(path: &Path) -> String {
-    printable(&path.to_string_lossy())
 }

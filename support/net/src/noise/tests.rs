@@ -1,3 +1,5 @@
+//! Tests of the handshake and of the encrypted stream.
+
 use std::io::{self, IoSlice};
 
 use futures::FutureExt;

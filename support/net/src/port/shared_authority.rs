@@ -3,31 +3,22 @@
 use std::path::Path;
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
-use x509_parser::prelude::{FromDer, X509Certificate};
+
+use crate::tls::{is_or_has_signed, pem};
 
 /// Returns whether an authority in the file `of_members` is also in the file `of_clients`, or has
 /// issued an authority there. A member port that accepts every certificate of its authority is then
 /// open to clients. An unreadable file has no authorities; its owner reports the fault.
 pub fn members_authority_signs_clients(of_members: &Path, of_clients: &Path) -> bool {
-    let of_members = read(of_members);
     let of_clients = read(of_clients);
-    parse(&of_members).any(|members| {
-        parse(&of_clients).any(|clients| {
-            let is_root = clients.issuer() == clients.subject();
-            clients.public_key() == members.public_key()
-                || (!is_root && clients.issuer() == members.subject())
-        })
-    })
+    let signs_clients =
+        |own: &CertificateDer<'_>| of_clients.iter().any(|it| is_or_has_signed(own, it));
+    read(of_members).iter().any(signs_clients)
 }
 
 fn read(file: &Path) -> Vec<CertificateDer<'static>> {
     let bytes = std::fs::read(file).unwrap_or_default();
-    crate::tls::pem::certificates(&bytes, "the authority").unwrap_or_default()
-}
-
-fn parse<'a>(all: &'a [CertificateDer<'_>]) -> impl Iterator<Item = X509Certificate<'a>> {
-    all.iter()
-        .filter_map(|der| Some(X509Certificate::from_der(der).ok()?.1))
+    pem::certificates(&bytes, "the authority").unwrap_or_default()
 }
 
 #[cfg(test)]

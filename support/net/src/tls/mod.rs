@@ -19,3 +19,4 @@ pub use failure::{
 pub use peer_chain::PeerChain;
 pub use reloadable::{Reloadable, Sources};
 pub use x509::common_name;
+pub(crate) use x509::is_or_has_signed;
