@@ -5,16 +5,33 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use crate::options::Options;
 use crate::text::printable;
 
-/// Prints to standard output. On a broken pipe, as with `head`, exits with code 0 and no message.
+/// Prints lines to standard output. On a broken pipe, as with `head`, exits with code 0 and no
+/// message.
 pub(crate) fn print(text: &str) -> Result<(), String> {
-    match try_print(text) {
+    print_verbatim(&without_controls(text))
+}
+
+/// Prints like [`print()`], but keeps the control characters of this program's own text.
+pub(crate) fn print_verbatim(text: &str) -> Result<(), String> {
+    match write(text) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         written => written.map_err(|error| error.to_string()),
     }
 }
 
-/// Prints to standard output, and leaves every error to the caller.
+/// Prints lines to standard output, and leaves every error to the caller.
 pub(crate) fn try_print(text: &str) -> io::Result<()> {
+    write(&without_controls(text))
+}
+
+/// Escapes what serde_json leaves in a string, such as U+202E. The values in other text are escaped
+/// already, because their line breaks would pass here.
+fn without_controls(text: &str) -> String {
+    let lines: Vec<_> = text.split('\n').map(printable).collect();
+    lines.join("\n")
+}
+
+fn write(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush())
 }

@@ -52,10 +52,8 @@ impl Failure {
             let text = [&self.earlier_lines[..], &[self.explanation.to_string()]]
                 .concat()
                 .join("\n");
-            eprintln!(
-                "{}",
-                json!({ "error": text, "may_have_happened": self.may_have_happened })
-            );
+            let json = json!({ "error": text, "may_have_happened": self.may_have_happened });
+            eprintln!("{}", quorate_program::printable(&json.to_string()));
             return;
         }
         for line in &self.earlier_lines {

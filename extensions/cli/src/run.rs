@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::cluster_state::ClusterState;
 use crate::command_line::{Command, CommandLine};
-use crate::console::print;
+use crate::console::{print, print_verbatim};
 use crate::failure::{Failure, explain};
 use crate::options::Options;
 use crate::{
@@ -126,7 +126,7 @@ fn create_credentials(settings: &CredentialsOptions, options: &Options) -> Resul
 fn print_completions(shell: Shell, mut root: clap::Command) -> Result<(), String> {
     let mut completions = Vec::new();
     clap_complete::generate(shell, &mut root, program_name(), &mut completions);
-    print(&String::from_utf8_lossy(&completions))
+    print_verbatim(&String::from_utf8_lossy(&completions))
 }
 
 /// Executes a command that connects to nodes.
@@ -146,7 +146,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         Command::Watch => loop {
             let cluster = ClusterState::collect(&endpoints, options, &credentials).await;
             if !options.json && io::stdout().is_terminal() {
-                print(CLEAR)?;
+                print_verbatim(CLEAR)?;
             }
             if let Err(problem) = status::show(&cluster, options) {
                 problem.report(options.json);

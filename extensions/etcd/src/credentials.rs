@@ -9,7 +9,6 @@ use quorate_program::{Explanation, command_line};
 
 #[derive(Parser)]
 #[command(bin_name = "quorate-etcd credentials", about = ABOUT, long_about = None)]
-// Users and roles decide the permissions of a client.
 #[command(mut_arg("permission", |flag| flag.hide(true)))]
 struct Command {
     #[command(flatten)]

@@ -56,6 +56,7 @@ async fn hostile_cluster_name_and_paths_are_escaped_and_quoted() {
     node.shutdown().await;
 
     run(directory, "backup --check ~", 0).await;
+    run(directory, "backup --check ~ --json", 0).await;
     run(directory, "recover data-~", 0).await;
     run(directory, "recover data-~ --cluster other", 1).await;
     run(

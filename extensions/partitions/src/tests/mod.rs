@@ -13,6 +13,7 @@ mod hosts;
 mod indexes;
 mod leaderless;
 mod old_disks;
+mod old_members;
 mod overload;
 pub(crate) mod properties;
 mod recovery;

@@ -75,6 +75,12 @@ pub(super) fn call<S: Servable>(runtime: &Runtime, matches: &ArgMatches) -> Resu
         };
         match response {
             Ok(response) => Ok(encode_response(&response)),
+            // A failure would keep every repeat of the input from reaching the later commands.
+            Err(KeyedError::Request(error)) if keys.is_some() && error.was_applied() => {
+                let warning = "warning: the command was applied, but its response is not available";
+                print_error(program_name(), &Explanation::new(warning));
+                Ok(json::string("(response not available)"))
+            }
             Err(error) => Err(of_command(&error, keys.is_some(), client.why_no_leader())),
         }
     });

@@ -203,12 +203,12 @@ impl Connection {
         upload: &mut Upload<'_>,
         required: Permission,
     ) -> Result<(RequestPermit, Grant), GatewayError> {
-        let (permission, grant) = self
-            .server
-            .access
-            .authorize(self.caller, request, required)?;
+        let access = &self.server.access;
+        access.authorize(self.caller, request, required)?;
         self.admit()?;
         let (body, reserved) = upload.receive().await?;
+        // A reload may have removed the secret during the upload.
+        let (permission, grant) = access.authorize(self.caller, request, required)?;
         *request.body_mut() = body.into();
         let extensions = request.extensions_mut();
         // An upgraded connection would no longer count against any limit.

@@ -8,8 +8,8 @@ use futures::FutureExt;
 use futures::future::{join_all, select_all};
 use quorate::Node;
 use quorate::internal::HttpAccess;
-use quorate_program::Explanation;
 use quorate_program::signals::Termination;
+use quorate_program::{Explanation, shell_word};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -89,7 +89,7 @@ impl<'a, S: Servable> Members<'a, S> {
         let placement = member.placement().await?;
         let setup = &mut member.setup;
         if let Some(address) = &setup.options.client_listen {
-            let endpoint = placement.reachable_address(address);
+            let endpoint = shell_word(&placement.reachable_address(address));
             let command = format!("{} --endpoint {endpoint}", self.program);
             setup
                 .configs

@@ -146,9 +146,9 @@ impl Authority {
     ) -> Result<(), Explanation> {
         let file = format!("{name}.pem");
         if let Some(existing) = directory.read(&file)? {
-            if !self.has_issued(&existing, hosts) {
+            if !self.has_issued(&existing, hosts) || !directory.has(&format!("{name}-key.pem")) {
                 return Err(Explanation::new(format!(
-                    "{} exists, and has other names or another authority, or has expired",
+                    "{} exists, and has other names or another authority, or has expired, or lacks its key",
                     directory.show(&file)
                 ))
                 .with_remedy(

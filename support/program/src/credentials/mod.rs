@@ -107,6 +107,14 @@ impl CredentialsOptions {
     /// If the flags or the existing files do not fit, and nothing is written then; or if a file
     /// cannot be written, and the same command then continues.
     pub fn run(&self, program: Program, cluster: Option<&str>) -> Result<Report, Explanation> {
+        if program == Program::Etcd && self.permission != ClientPermission::Write {
+            return Err(Explanation::new(
+                "a certificate does not limit the permission of etcd's clients",
+            )
+            .with_remedy(
+                "leave --permission out, enable authentication, and give the client's user a role",
+            ));
+        }
         let nodes = node::parse_all(&self.node, program, cluster)?;
         let mut directory = Directory::new(&self.directory);
         let mut has_secrets = false;

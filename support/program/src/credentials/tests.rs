@@ -149,6 +149,8 @@ fn request_that_does_not_fit_existing_files_writes_nothing() {
     };
     refused("--node 2=b,1=c", "node-1.pem exists");
     refused("--client app --permission admin", "client-app.pem exists");
+    fs::remove_file(root.path().join("node-1-key.pem")).unwrap();
+    refused("--node 1=a", "lacks its key");
     refused("--node 2=b,2=c", "two files");
     refused("--client ca --permission read", "belongs to an authority");
     refused("--node 2=b --authority /nowhere", "ca.pem is missing");
@@ -160,4 +162,17 @@ fn request_that_does_not_fit_existing_files_writes_nothing() {
     refused("--node 2=b", "does not belong to the key");
     fs::remove_file(root.path().join("ca-key.pem")).unwrap();
     refused("--node 2=b", "ca-key.pem is missing");
+}
+
+#[test]
+fn certificate_for_reader_of_etcd_is_refused() {
+    let root = tempfile::tempdir().unwrap();
+    let words = [
+        "",
+        root.path().to_str().unwrap(),
+        "--client=a",
+        "--permission=read",
+    ];
+    let outcome = Command::parse_from(words).options.run(Program::Etcd, None);
+    assert!(outcome.is_err_and(|error| error.cause.contains("does not limit")));
 }

@@ -71,6 +71,17 @@ async fn call_with_key_applies_each_command_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn call_with_key_continues_after_unavailable_response() {
+    let mut shell = Shell::new(&in_memory());
+    let _member = shell.serve(&in_memory(), "a", "data").await;
+    for _ in 0..2 {
+        let ran = shell.run_with_input("call --idempotency-key import", "Secret\n{\"Add\":1}");
+        let printed = "\"(response not available)\"\n{\"Total\":1}\n";
+        assert_eq!((ran.code, &*ran.out), (0, printed), "{ran:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn call_and_gateway_share_their_keys() {
     let mut shell = Shell::new(&in_memory());
     let member = shell.serve(&in_memory(), "a", "data").await;

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::fixture::{Member, Reply, Setup, exchange, request};
+use super::fixture::{Member, Reply, Setup, exchange, read_head, request};
 use crate::gateway::access::Access;
 
 const READER: &str = "the-secret-of-the-readers";
@@ -73,6 +73,23 @@ async fn reloaded_secret_file_takes_effect_at_next_request() {
     secret.reload().unwrap();
     assert_eq!(add(&member, &bearer(WRITER)).await.status, 401);
     assert_eq!(add(&member, &bearer(NEXT)).await.total(), 3);
+}
+
+#[tokio::test]
+async fn secret_that_is_removed_during_upload_writes_nothing() {
+    let secret = Secret::new(WRITER).unwrap();
+    let member = start(ClientAccess::default().secret(Permission::Write, secret.clone())).await;
+    let body = r#"{"Add":1}"#;
+    let headers = format!("{}Expect: 100-continue\r\n", bearer(WRITER));
+    let bytes = request("POST /v1/commands", &headers, body);
+    let (head, body) = bytes.split_at(bytes.len() - body.len());
+    let mut socket = member.connect().await;
+    socket.write_all(head).await.unwrap();
+    assert!(read_head(&mut socket).await.contains(" 100 "));
+    secret.replace(NEXT.as_bytes(), &[]).unwrap();
+    socket.write_all(body).await.unwrap();
+    assert!(read_head(&mut socket).await.contains(" 401 "));
+    assert_eq!(member.total().await, 0);
 }
 
 #[tokio::test]
