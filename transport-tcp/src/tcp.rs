@@ -228,7 +228,8 @@ impl Tcp {
     /// Refuses a port that other machines could use without a credential.
     fn admit_port(&mut self) -> Result<(), TransportError> {
         const NAME: &str = "the member port";
-        const REMEDY: &str = "make member.secret the members' secret (`Tcp::with_secret`)";
+        const REMEDY: &str = "make member.secret the members' secret (--secret-file, or `Tcp::with_secret`), \
+            in a running cluster first as an optional secret";
         let exposure = Exposure::open_if(!self.security.is_required());
         let port = match &self.source {
             Some(Source::Incoming(incoming)) => Port::of(NAME, incoming, exposure, REMEDY),

@@ -47,7 +47,7 @@ pub(crate) async fn run(
     let mut shown = None;
     #[cfg(feature = "standalone")]
     let mut partitions = Readiness::new(&options.cluster, endpoints, credentials);
-    loop {
+    let has_problems = loop {
         let cluster = ClusterState::collect(endpoints, options, credentials).await;
         cluster.check_examinable(options)?;
         let obstacle = obstacle(&cluster, settings.id)?;
@@ -60,7 +60,9 @@ pub(crate) async fn run(
             }
             obstacle => obstacle,
         };
-        let Some(obstacle) = obstacle else { break };
+        let Some(obstacle) = obstacle else {
+            break cluster.health.is_some_and(|it| !it.problems.is_empty());
+        };
         let problems = cluster.health.iter().flat_map(|health| &health.problems);
         let lines = |prefix: &str| -> Vec<String> {
             let problems = describe_problems(&cluster).into_iter();
@@ -83,9 +85,12 @@ pub(crate) async fn run(
             shown = kinds;
         }
         sleep(CHECK_INTERVAL).await;
-    }
+    };
     let done = match settings.id {
         Some(id) => format!("Node {id} can be stopped."),
+        None if has_problems => {
+            "No faults. `status` shows problems that only an operator can end.".to_owned()
+        }
         None => "No problems.".to_owned(),
     };
     let line = if options.json {

@@ -182,7 +182,8 @@ impl DiscoveryConfig {
     /// Refuses gossip that other machines could join without a secret.
     fn admit_port(&self, address: SocketAddr) -> Result<Option<Condition>, DiscoveryError> {
         let exposure = Exposure::open_if(self.secret.is_none() || self.secret_optional);
-        let remedy = "make member.secret the members' secret (`DiscoveryConfig::secret`)";
+        let remedy =
+            "make member.secret the members' secret (--secret-file, or `DiscoveryConfig::secret`)";
         let port = Port::at("gossip", address, exposure, remedy);
         let admitted = PortRule::insecure_if(self.insecure).admit(&port);
         admitted.map_err(|refusal| DiscoveryError(refusal.to_string()))

@@ -16,7 +16,7 @@ use super::tls::Tls;
 use crate::grpc::status::from_account_refusal;
 use crate::member::MemberHandle;
 
-const REMEDY: &str = "require client certificates with --trusted-ca-file, or run `etcdctl auth enable` through a loopback URL";
+const REMEDY: &str = "require client certificates with https:// and --trusted-ca-file, or run `etcdctl auth enable` through a loopback URL";
 /// The probe, which holds no user data.
 const HEALTH_SERVICE: &str = "/grpc.health.v1.Health/";
 /// The calls that a remote client may make without a valid user. Each has its own check.

@@ -164,8 +164,8 @@ impl Dispatcher {
         retry.check_deadline(self.clock.now())
     }
 
-    /// Returns the request for `operation`. Checks the size, because a host closes the connection
-    /// at an oversized request.
+    /// Returns the request for `operation`. Checks the size, because a host of release 0.1.3 closes
+    /// the connection at an oversized request.
     pub(super) fn request(
         &self,
         group: Option<GroupId>,

@@ -17,6 +17,8 @@ pub(super) struct Keys {
 impl Keys {
     /// Parses the value of `--idempotency-key`.
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
+        // HTTP removes these blanks from the gateway's header.
+        let text = text.trim_matches([' ', '\t']);
         IdempotencyKey::new(text)?;
         Ok(Self {
             given: text.to_owned(),

@@ -79,6 +79,11 @@ impl ClientSecretOptions {
             };
             access = access.credential_name(permission, name);
         }
+        if let Some([Permission::Read, higher]) = access.shared_secret() {
+            let cause =
+                format!("the secret of --client-read-secret-file would also let clients {higher}");
+            return Err(Explanation::new(cause).with_remedy("give each permission its own secret"));
+        }
         Ok(access)
     }
 }
@@ -89,6 +94,20 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn secret_of_readers_that_lets_them_administer_is_refused() -> Result<(), Box<dyn Error>> {
+        let file = tempfile::NamedTempFile::new()?;
+        fs::write(&file, "the secret of the monitoring")?;
+        let options = ClientSecretOptions {
+            client_read_secret_file: Some(file.path().to_owned()),
+            client_admin_secret_file: Some(file.path().to_owned()),
+            ..ClientSecretOptions::default()
+        };
+        let outcome = options.load(&Reloader::default());
+        assert!(outcome.is_err_and(|error| error.cause.contains("would also let clients")));
+        Ok(())
+    }
 
     #[test]
     fn credential_for_permission_without_own_secret_names_stronger_secret()

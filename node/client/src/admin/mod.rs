@@ -294,8 +294,7 @@ impl AdminClient {
     ///
     /// # Errors
     /// The errors of [`Node::propose`](quorate_node::Node::propose); [`Error::Refused`] if this client may
-    /// not administer. If `padding` is far larger than a command, the member closes the connection,
-    /// which gives [`Error::OutcomeUnknown`].
+    /// not administer.
     pub async fn noop_write(&self, padding: Bytes) -> Result<(), Error> {
         self.change(AdminCall::NoopWrite { padding }).await
     }

@@ -429,7 +429,7 @@ impl Members {
             let address = self.all[*position].client.address();
             format!("member at {address}: {}", miss.cause())
         };
-        let causes = misses.iter().map(describe).collect::<Vec<_>>().join("\n");
+        let causes = misses.iter().map(describe).collect::<Vec<_>>().join("; ");
         let is_other = |(_, miss): &(usize, Miss)| matches!(miss, Miss::OtherHistory(_));
         if misses.iter().all(is_other) {
             return Err(ArchiverError::OtherHistory(causes));

@@ -94,6 +94,6 @@ impl EntryReader {
             causes.push(format!("member at {}: {cause}", member.client.address()));
             self.members.rotate_left(1);
         }
-        Err(causes.join("\n"))
+        Err(causes.join("; "))
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_consensus_api::health::{Condition, Findings};
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_net::internal::{Changes, Exposure, Grant, Port, PortRule};
 use quorate_net::noise::{self, Accepted};
 use quorate_net::{ByteStream, Incoming, Key, RefusalLog, Secret, Socket};
@@ -189,17 +189,40 @@ impl ClientAccess {
         self.refusals.record(from, cause, reason);
     }
 
-    /// Adds the certificates in use to a health check.
-    #[cfg_attr(
-        not(feature = "tls"),
-        allow(clippy::unused_self, reason = "with TLS there is more to do")
-    )]
+    /// Adds the certificates in use and any shared secret to a health check.
     pub(crate) fn check_health(&self, findings: &mut Findings) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             tls.check_health(findings);
         }
-        let _ = findings;
+        if let Some([lower, higher]) = self.shared_secret() {
+            let cause =
+                format!("a secret that should only let clients {lower} also lets them {higher}");
+            let remedy =
+                "give each permission its own secret, or remove the lower permission's secret";
+            findings
+                .conditions
+                .push(Condition::warning(ProblemKind::Other, cause, remedy).subject("secrets"));
+        }
+    }
+
+    /// Returns a lower and a higher permission that accept the same secret, if any do. The clients
+    /// of the lower permission then have the higher permission.
+    pub fn shared_secret(&self) -> Option<[Permission; 2]> {
+        let pairs = self
+            .secrets
+            .iter()
+            .flat_map(|one| self.secrets.iter().map(move |other| (one, other)));
+        let shared = pairs.filter(|((lower, one), (higher, other))| {
+            lower < higher
+                && one
+                    .accepted_keys()
+                    .iter()
+                    .any(|key| other.accepted_keys().contains(key))
+        });
+        shared
+            .map(|((lower, _), (higher, _))| [*lower, *higher])
+            .min()
     }
 
     /// Returns whether every client that reaches the listener has `permission`.
@@ -404,6 +427,20 @@ mod tests {
                 .open_port_remedy(),
             "pass client.secret to --secret"
         );
+    }
+
+    #[test]
+    fn reload_that_gives_two_permissions_same_secret_is_problem() {
+        let [writers, operators] = [1, 2].map(|byte| Secret::new([byte; 32]).unwrap());
+        let access = ClientAccess::default()
+            .secret(Permission::Administer, operators.clone())
+            .secret(Permission::Write, writers);
+        for (further, problems) in [(3, 0), (1, 1)] {
+            operators.replace(&[2; 32], &[&[further; 32]]).unwrap();
+            let mut findings = Findings::default();
+            access.check_health(&mut findings);
+            assert_eq!(findings.conditions.len(), problems);
+        }
     }
 
     #[test]

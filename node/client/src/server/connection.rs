@@ -18,7 +18,7 @@ use quorate_net::internal::{
     RequestBudget, RequestPermit, ResponseBudget, ResponsePermit, SMALL_BYTES_MAX, STALL_TIMEOUT,
 };
 use quorate_net::{ByteStream, Reader, Socket, Writer};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, copy, sink};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
@@ -26,7 +26,7 @@ use crate::panics::log_panic;
 use crate::protocol::cancellation::{self, CANCELLATION_BYTES_MAX, Cancellation};
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
-use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES};
+use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES, OVERHEAD_BYTES};
 use crate::query::READ_PANICKED;
 use crate::server::budget::{Outgoing, Reservation};
 use crate::server::config::ClientListenerConfig;
@@ -78,7 +78,7 @@ pub(crate) struct Handled {
 
 /// The target of a connection: a group or an extension.
 pub(crate) trait Handler: Send + Sync + 'static {
-    /// Returns the size in bytes above which a frame closes the connection.
+    /// Returns the size in bytes above which a frame is refused.
     fn frame_bytes_max(&self) -> usize;
 
     /// Authorizes and executes a call.
@@ -132,13 +132,18 @@ async fn read_requests(
 ) {
     let mut in_flight = Running::default();
     loop {
-        let frame = next_frame(
-            &mut reader,
-            limits,
-            handler.frame_bytes_max(),
-            &mut in_flight,
-        )
-        .await;
+        let Some((len, checksum)) = next_header(&mut reader, limits, &mut in_flight).await else {
+            break;
+        };
+        if len > handler.frame_bytes_max() {
+            let skipped = skip_oversized(&mut reader, len, handler.frame_bytes_max());
+            let Some(reply) = with_timeout(limits.config.io_timeout, skipped).await else {
+                break;
+            };
+            let _ = replies.send((reply, Reservation::Nothing)).await;
+            continue;
+        }
+        let frame = read_contents(&mut reader, limits, (len, checksum), &mut in_flight).await;
         let Some((contents, permit)) = frame else {
             break;
         };
@@ -269,14 +274,13 @@ pub(crate) fn outgoing(
     )
 }
 
-/// Reads the next request frame. Returns `None` if the connection is closed or idle, or the frame
-/// is invalid.
-async fn next_frame(
+/// Reads the length and the checksum of the next request. Returns `None` if the connection is closed
+/// or idle.
+async fn next_header(
     reader: &mut Reader,
     limits: &Limits,
-    frame_bytes_max: usize,
     in_flight: &mut Running,
-) -> Option<(Bytes, RequestPermit)> {
+) -> Option<(usize, u32)> {
     let mut header = [0; HEADER_BYTES];
     let mut reading = pin!(reader.read_exact(&mut header));
     loop {
@@ -292,10 +296,37 @@ async fn next_frame(
             Err(_) => return None,
         }
     }
-    let (len, checksum) = wire::header(&header).ok()?;
-    if len > frame_bytes_max {
-        return None;
+    wire::header(&header).ok()
+}
+
+/// Discards a request of `len` bytes, and returns its refusal. If the connection were closed
+/// instead, the client could not tell that the request had no effect.
+async fn skip_oversized(
+    reader: &mut Reader,
+    len: usize,
+    frame_bytes_max: usize,
+) -> io::Result<Bytes> {
+    let mut contents = reader.take(len as u64);
+    let number = contents.read_u64_le().await?;
+    copy(&mut contents, &mut sink()).await?;
+    if contents.limit() > 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
     }
+    let refusal = Error::TooLarge {
+        bytes: len.saturating_sub(OVERHEAD_BYTES),
+        bytes_max: frame_bytes_max.saturating_sub(OVERHEAD_BYTES),
+    };
+    Ok(wire::encode_reply(number, &(None, Err(refusal)), ""))
+}
+
+/// Reads the contents of a request. Returns `None` if the connection is closed, or the frame is
+/// invalid.
+async fn read_contents(
+    reader: &mut Reader,
+    limits: &Limits,
+    (len, checksum): (usize, u32),
+    in_flight: &mut Running,
+) -> Option<(Bytes, RequestPermit)> {
     // A cancellation and the end of the connection are noticed even at the limit of requests.
     if len > CANCELLATION_BYTES_MAX {
         in_flight

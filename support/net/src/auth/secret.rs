@@ -576,6 +576,8 @@ mod tests {
             (format!("{a}\naccept: {b}\n# accept: {c}\n"), "no comment"),
             (format!("# {a}\naccept: {b}\n"), "no comment"),
             (format!("{a} # current\n"), "no comment"),
+            ("# disabled until further notice\n".to_owned(), "no comment"),
+            (format!("-----BEGIN CERTIFICATE-----\n{a}\n"), "others know"),
             (format!("{a}\n{b}\n"), "several lines"),
             (format!("{a} accept: {b}\n"), "on a new line"),
         ] {
@@ -592,8 +594,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, lines).unwrap();
         let secret = Secret::from_file(&file).unwrap();
-        std::fs::write(&file, format!("#the newest secret\naccept: {lines}")).unwrap();
+        std::fs::write(&file, format!("the #1 newest secret\naccept: {lines}")).unwrap();
         secret.reload().unwrap();
-        assert!(accepts(&secret, lines.as_bytes()) && accepts(&secret, b"#the newest secret"));
+        assert!(accepts(&secret, lines.as_bytes()) && accepts(&secret, b"the #1 newest secret"));
     }
 }

@@ -9,7 +9,7 @@ use quorate_text::printable_path;
 use crate::auth::file_mode::require_private;
 use crate::auth::{saved, secret_list};
 
-/// The mistake of an accepted secret with `#` before or after it.
+/// The mistake of a new secret that begins with `#`, or of an accepted secret with `#` after it.
 const COMMENT: &str =
     "`#` begins no comment, and would become part of a secret; delete the text instead";
 
@@ -41,6 +41,12 @@ impl SecretFile {
                 &format!("{error}; correct its path or its rights"),
             )
         })?;
+        if is_public_pem(&bytes) {
+            return Err(unreadable(
+                io::ErrorKind::InvalidData,
+                "it is a certificate or a public key, which others know; give a file such as member.secret",
+            ));
+        }
         require_private(path)
             .map_err(|problem| unreadable(io::ErrorKind::PermissionDenied, &problem))?;
         // 0.1.3 decodes such a file, so its bytes would be another secret on the other members.
@@ -103,11 +109,17 @@ impl Secrets {
         let mut added = self.all().filter(|secret| !is_accepted(secret));
         added.find_map(|secret| {
             let mut parts = secret.split(|byte| *byte == b'#');
-            if parts.any(|part| is_accepted(part.trim_ascii())) {
+            if secret.starts_with(b"#") || parts.any(|part| is_accepted(part.trim_ascii())) {
                 Some(COMMENT)
             } else {
                 secret_list::suspected_mistake(secret)
             }
         })
     }
+}
+
+/// Returns whether `bytes` are a PEM file without a private key.
+fn is_public_pem(bytes: &[u8]) -> bool {
+    saved::text(bytes)
+        .is_some_and(|it| it.contains("-----BEGIN ") && !it.contains("PRIVATE KEY-----"))
 }

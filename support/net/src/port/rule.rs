@@ -167,7 +167,8 @@ impl PortRule {
                 "other machines would send passwords to {plaintext} without TLS"
             ));
             remedies.push(
-                "serve passwords only with TLS or on 127.0.0.1; behind a proxy with TLS or on a \
+                "serve passwords only on 127.0.0.1 or with TLS: `credentials DIRECTORY --node` creates \
+                 certificates, and prints their flags; behind a proxy with TLS or on a \
                  trusted network, set --plaintext-passwords (`plaintext_passwords` in the library)"
                     .to_owned(),
             );

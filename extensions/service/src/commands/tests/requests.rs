@@ -82,6 +82,19 @@ async fn call_with_key_continues_after_unavailable_response() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn call_of_oversized_command_is_refused_with_limit() {
+    let mut shell = Shell::new(&in_memory());
+    let member = shell.serve(&in_memory(), "a", "data").await;
+    let limit = member.node.command_bytes_max();
+    let input = format!(r#"{{"Note":"{}"}}"#, "a".repeat(limit + 1000));
+    let ran = shell.run_with_input("call", &input);
+    assert!(
+        ran.code == 1 && ran.err.contains(&limit.to_string()),
+        "{ran:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn call_and_gateway_share_their_keys() {
     let mut shell = Shell::new(&in_memory());
     let member = shell.serve(&in_memory(), "a", "data").await;
