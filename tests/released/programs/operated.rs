@@ -94,11 +94,8 @@ async fn serve(directory: &Path) -> Fallible {
         .map(|listener| listener.local_addr())
         .collect();
 
-    let file = |name: &str| {
-        Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join("programs/certificates")
-            .join(name)
-    };
+    let certificates = std::env::var("RELEASED_CERTIFICATES")?;
+    let file = |name: &str| Path::new(&certificates).join(name);
     let tls = ListenerTls::from_files(file("node-1.pem"), file("node-1.key"))?;
     let by_certificate =
         ClientAccess::default().tls(tls.admit(Permission::Administer, file("authority.pem"))?);
