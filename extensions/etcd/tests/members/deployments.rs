@@ -555,6 +555,8 @@ async fn restarted_member_without_majority_does_not_forget_auth() {
         hashed_password: String::new(),
     };
     first.call(PLAIN, "Auth/UserAdd", add).await.unwrap();
+    // Each step changes the digest, so the last wait must not end at that of an earlier step.
+    let with_user = eventually("a new digest", async || digest_other_than(&without_users)).await;
     first
         .call(
             PLAIN,
@@ -566,11 +568,12 @@ async fn restarted_member_without_majority_does_not_forget_auth() {
         )
         .await
         .unwrap();
+    let with_role = eventually("a new digest", async || digest_other_than(&with_user)).await;
     first
         .call(PLAIN, "Auth/AuthEnable", AuthEnableRequest {})
         .await
         .unwrap();
-    eventually("a new digest", async || digest_other_than(&without_users)).await;
+    eventually("a new digest", async || digest_other_than(&with_role)).await;
     restart_first_alone(&mut machines);
     machines[0].get(PLAIN, true).await.unwrap_err();
 }
