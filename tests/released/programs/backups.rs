@@ -246,7 +246,12 @@ async fn begun<E: Engine>(folder: &Path, notes: Notes, session: SessionId) -> Ou
     Ok(node)
 }
 
-async fn read<E: Engine>(folder: &Path, checksum: u32, session: SessionId) -> Outcome<()> {
+async fn read<E: Engine>(
+    folder: &Path,
+    checksum: u32,
+    session: SessionId,
+    is_new: bool,
+) -> Outcome<()> {
     let backup = std::fs::read(folder.join("backup"))?;
     let info = BackupInfo::read(&*backup).await?;
     assert_eq!(
@@ -288,12 +293,13 @@ async fn read<E: Engine>(folder: &Path, checksum: u32, session: SessionId) -> Ou
     let (notes, ()) = tokio::join!(beginning, sending);
     let node = begun::<Raft>(&there, notes, session).await?;
     let port = listen(&node).await?;
-    by_hand(port.local_addr()).await?;
+    by_hand(port.local_addr(), is_new).await?;
     go_on::<E>(folder, session).await
 }
 
 /// An operator's program of the version that first spoke `qrclnt02` takes a backup, byte for byte.
-async fn by_hand(address: SocketAddr) -> Outcome<()> {
+/// If the data `is_new`, so that no release wrote it, the cluster refuses that handshake.
+async fn by_hand(address: SocketAddr, is_new: bool) -> Outcome<()> {
     let mut stream = TcpStream::connect(address).await?;
     let (hello, mut challenge) = ([&b"qrclnt02\x07notes-2"[..], &[9; 16]].concat(), [0; 17]);
     stream.write_all(&hello).await?;
@@ -313,6 +319,13 @@ async fn by_hand(address: SocketAddr) -> Outcome<()> {
         .write_all(&[vec![1], proof("caller")].concat())
         .await?;
     stream.read_exact(&mut welcome).await?;
+    if is_new {
+        assert_eq!(
+            (welcome[0], &welcome[3..]),
+            (1, &b"the client runs quorate 0.1.3,"[..])
+        );
+        return Ok(());
+    }
     assert_eq!(welcome[..], [vec![0], proof("called")].concat());
 
     // Request 5: administration, back up, no node.
@@ -344,7 +357,7 @@ async fn by_hand(address: SocketAddr) -> Outcome<()> {
     Ok(())
 }
 
-async fn read_with(folder: &Path, words: &[&str]) -> Outcome<()> {
+async fn read_with(folder: &Path, words: &[&str], is_new: bool) -> Outcome<()> {
     let [engine, checksum, index, offset] = words else {
         return Err("say what `write` has said".into());
     };
@@ -353,9 +366,9 @@ async fn read_with(folder: &Path, words: &[&str]) -> Outcome<()> {
         offset: offset.parse()?,
     };
     match *engine {
-        "raft" => read::<Raft>(folder, checksum.parse()?, session).await,
-        "multi-paxos" => read::<MultiPaxos>(folder, checksum.parse()?, session).await,
-        _ => read::<Paxos>(folder, checksum.parse()?, session).await,
+        "raft" => read::<Raft>(folder, checksum.parse()?, session, is_new).await,
+        "multi-paxos" => read::<MultiPaxos>(folder, checksum.parse()?, session, is_new).await,
+        _ => read::<Paxos>(folder, checksum.parse()?, session, is_new).await,
     }
 }
 
@@ -366,11 +379,11 @@ async fn run(words: &[&str]) -> Outcome<()> {
             println!("{}", write::<MultiPaxos>(folder.as_ref()).await?)
         }
         ["write", folder, _] => println!("{}", write::<Paxos>(folder.as_ref()).await?),
-        ["read", folder, said @ ..] => read_with(folder.as_ref(), said).await?,
+        ["read", folder, said @ ..] => read_with(folder.as_ref(), said, false).await?,
         _ => {
             let folder = tempfile::tempdir()?;
             let said = write::<Raft>(folder.path()).await?;
-            read_with(folder.path(), &said.split(' ').collect::<Vec<_>>()).await?;
+            read_with(folder.path(), &said.split(' ').collect::<Vec<_>>(), true).await?;
         }
     }
     Ok(())
