@@ -380,9 +380,10 @@ impl Dialer {
         process: &DialledProcess,
         pongs: watch::Sender<u64>,
     ) -> CloseReason {
-        let socket = match socket {
-            Socket::Plain(stream) => stream.into_tcp().map_err(Socket::Plain),
-            socket => Err(socket),
+        let socket = if let Socket::Plain(stream) = socket {
+            stream.into_tcp().map_err(Socket::Plain)
+        } else {
+            Err(socket)
         };
         match socket {
             // The halves of a TCP stream need no lock.
