@@ -5,21 +5,19 @@ mod probe;
 mod programs;
 mod traffic;
 
-use std::fs::{self, Permissions};
 use std::io::{Read, Write};
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use quorate_network::Network;
 use quorate_tests::authority::Authority;
 use quorate_tests::process::output_of;
 use quorate_tests::process_cluster::ProcessCluster;
-use quorate_tests::programs::{operator_tool, program};
+use quorate_tests::programs::{example, operator_tool, program};
 use quorate_tests::wait::eventually_blocking;
 
 use self::probe::{Protocol, Target, connect, etcd, http, log_in};
-use self::programs::{ETCD, KV, PROGRAMS, Program};
+use self::programs::{BANK, ETCD, KV, PROGRAMS, Program};
 use crate::network;
 
 /// The host of the member. Each kind of caller has its own host, because a member limits its log
@@ -45,23 +43,34 @@ fn credential(file: &str) -> String {
 impl<'a> Deployment<'a> {
     fn new(network: &'a Network, program: &'a Program) -> Self {
         let members = ProcessCluster::in_namespaces([(1, network.address(SERVER).into())]);
-        let write = |name: &str, content: &[u8]| {
-            let path = members.write_file(name, content);
-            fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
-        };
         for name in [
             "member.secret",
             "client.secret",
             "page.secret",
             "redis.secret",
+            "root.secret",
+            "wrong.secret",
         ] {
-            write(name, credential(name).as_bytes());
+            members.write_file(name, credential(name));
         }
-        let authority = Authority::default();
-        let [certificate, key] = authority.issue(&["localhost"]);
-        write("ca.pem", &authority.pem());
-        write("node.pem", &certificate);
-        write("node.key", &key);
+        let authority = |file, name| {
+            let authority = Authority::named(name);
+            members.write_file(file, authority.pem());
+            authority
+        };
+        let nodes = authority("ca.pem", "nodes");
+        let host = network.address(SERVER).to_string();
+        let [certificate, key] = nodes.issue(&["localhost", &host, "node-1.kv.quorate"]);
+        members.write_file("node.pem", certificate);
+        members.write_file("node.key", key);
+        // The certificates of callers differ only in their authorities.
+        for (file, authority) in [
+            ("member.pem", nodes),
+            ("client.pem", authority("client-ca.pem", "clients")),
+            ("wrong.pem", authority("wrong-ca.pem", "clients")),
+        ] {
+            members.write_file(file, authority.issue(&["node-99.kv.quorate"]).concat());
+        }
         Self {
             network,
             program,
@@ -71,8 +80,20 @@ impl<'a> Deployment<'a> {
 
     fn command(&self, further: &str) -> Command {
         let arguments = format!("{} {further}", self.program.arguments);
-        self.members
-            .command_for(1, program(self.program.name), &arguments)
+        let is_variable = |word: &&str| word.starts_with(char::is_uppercase);
+        let (variables, arguments): (Vec<_>, Vec<_>) =
+            arguments.split_whitespace().partition(is_variable);
+        let name = self.program.name;
+        let path = name
+            .strip_prefix("examples/")
+            .map_or_else(|| program(name), example);
+        let mut command = self.members.command_for(1, path, &arguments.join(" "));
+        for (name, value) in variables.iter().filter_map(|it| it.split_once('=')) {
+            command.env(name, self.members.expand(1, value));
+        }
+        // `disk-state` stops at the end of its input.
+        command.stdin(Stdio::piped());
+        command
     }
 
     fn start(&mut self, further: &str) {
@@ -102,6 +123,7 @@ impl<'a> Deployment<'a> {
         ([127, 0, 0, 1], self.members.port(1, port)).into()
     }
 
+    /// Returns whether `port` serves `host`, which presents the file `credential`.
     fn serves(
         &self,
         host: usize,
@@ -174,13 +196,14 @@ fn every_port_serves_other_hosts_only_with_its_credential() {
     for program in &PROGRAMS {
         let mut deployment = Deployment::new(&network, program);
         deployment.start(program.credentials);
-        if program.name == ETCD.name {
+        if program.ports.iter().any(|it| it.2 == "root.secret") {
             deployment.enable_authentication();
         }
         for &(port, protocol, file) in program.ports {
             // First, so that no later refusal is that of a member which still starts.
-            deployment.wait_until_served(FRIEND, port, protocol, Some(&credential(file)));
-            for (host, given) in [(GUESSER, Some("a-wrong-credential")), (STRANGER, None)] {
+            deployment.wait_until_served(FRIEND, port, protocol, Some(file));
+            let wrong = format!("wrong.{}", file.split_once('.').unwrap().1);
+            for (host, given) in [(GUESSER, Some(&*wrong)), (STRANGER, None)] {
                 let is_served = deployment.serves(host, port, protocol, given);
                 assert!(!is_served, "{} serves {given:?} at {port}", program.name);
             }
@@ -223,6 +246,37 @@ fn every_program_without_credentials_starts_only_with_insecure() {
             deployment.members.process(1).wait_for_log(&named);
         }
     }
+}
+
+#[test]
+fn examples_without_insecure_start_only_with_their_secret() {
+    let Some(network) = network(HOSTS) else {
+        return;
+    };
+    for program in PROGRAMS.iter().filter(|it| it.credentials.is_empty()) {
+        let words = program.arguments.replace("--secret-file member.secret", "");
+        let program = Program {
+            arguments: words.replace("MEMBER_SECRET_FILE=member.secret", "").leak(),
+            ..*program
+        };
+        let refusal = Deployment::new(&network, &program).refusal("");
+        assert!(refusal.contains("secret"), "{}: {refusal}", program.name);
+    }
+}
+
+#[test]
+fn page_of_bank_opens_only_with_insecure() {
+    let Some(network) = network(HOSTS) else {
+        return;
+    };
+    let mut deployment = Deployment::new(&network, &BANK);
+    let flags = format!("{} --http 0.0.0.0:{{page}}", BANK.credentials);
+    let page = Protocol::Http("GET /status.json");
+    deployment.start(&flags);
+    deployment.wait_until_served(SERVER, "page", page, None);
+    assert!(!deployment.serves(STRANGER, "page", page, None));
+    deployment.start(&format!("{flags} --insecure"));
+    deployment.wait_until_served(STRANGER, "page", page, None);
 }
 
 #[test]
@@ -296,7 +350,7 @@ fn port_alone_without_credential_serves_only_loopback() {
 
     deployment.start(program.credentials);
     for &(port, protocol, file) in program.ports {
-        deployment.wait_until_served(FRIEND, port, protocol, Some(&credential(file)));
+        deployment.wait_until_served(FRIEND, port, protocol, Some(file));
     }
     for (path, status) in [("/health", 200), ("/metrics", 401)] {
         assert_eq!(deployment.get("page", path).0, status, "{path}");
@@ -313,10 +367,10 @@ fn port_alone_with_password_in_clear_serves_only_loopback() {
         ..KV
     };
     let mut deployment = Deployment::new(&network, &program);
-    let password = credential("redis.secret");
+    let password = Some("redis.secret");
     deployment.start("--requirepass-file redis.secret");
-    deployment.wait_until_served(SERVER, "redis", Protocol::Redis, Some(&password));
-    assert!(!deployment.serves(FRIEND, "redis", Protocol::Redis, Some(&password)));
+    deployment.wait_until_served(SERVER, "redis", Protocol::Redis, password);
+    assert!(!deployment.serves(FRIEND, "redis", Protocol::Redis, password));
 }
 
 #[test]
@@ -365,7 +419,7 @@ fn etcd_serves_other_hosts_only_while_authentication_is_enabled() {
         return;
     };
     let mut deployment = Deployment::new(&network, &ETCD);
-    let password = credential("root.secret");
+    let password = Some("root.secret");
     let read = |deployment: &Deployment| {
         let read = || {
             etcd(
@@ -387,15 +441,17 @@ fn etcd_serves_other_hosts_only_while_authentication_is_enabled() {
     for path in ["/health", "/metrics"] {
         assert_eq!(deployment.get("etcd", path).0, 200, "{path}");
     }
+    assert!(deployment.serves(SERVER, "etcd", Protocol::Grpc, None));
+    assert!(!deployment.serves(STRANGER, "etcd", Protocol::Grpc, None));
     deployment.enable_authentication();
     assert!(read(&deployment).1.contains("set --plaintext-passwords"));
-    assert!(!deployment.serves(FRIEND, "etcd", Protocol::Etcd, Some(&password)));
+    assert!(!deployment.serves(FRIEND, "etcd", Protocol::Etcd, password));
 
     deployment.start(ETCD.credentials);
-    deployment.wait_until_served(FRIEND, "etcd", Protocol::Etcd, Some(&password));
+    deployment.wait_until_served(FRIEND, "etcd", Protocol::Etcd, password);
     let address = deployment.address("etcd");
     let token = deployment
-        .on(FRIEND, || log_in(address, &password))
+        .on(FRIEND, || log_in(address, &credential("root.secret")))
         .unwrap();
     let mut watch = deployment.on(FRIEND, || connect(address)).unwrap();
     let body = r#"{"create_request":{"key":"aw=="}}"#;

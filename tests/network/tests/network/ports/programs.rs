@@ -1,15 +1,16 @@
 //! [`PROGRAMS`]: the table of all programs and their ports.
 
 use super::probe::Protocol::{
-    self, Client, Etcd, Gossip, Http, Https, Member, Redis, RedisWithTls,
+    self, Client, ClientWithTls, Etcd, Gossip, Grpc, GrpcWithTls, Http, Https, Member,
+    MemberWithTls, Redis, RedisWithTls,
 };
 
 /// A program that runs a cluster with a single member.
 pub(super) struct Program {
-    /// The name of the package and of its executable.
+    /// The name of the package and of its executable, or `examples/NAME`.
     pub(super) name: &'static str,
     pub(super) cluster: &'static str,
-    /// The arguments that open all ports to other machines.
+    /// The arguments that open all ports to other machines. `NAME=VALUE` is a variable.
     pub(super) arguments: &'static str,
     /// The further arguments that protect these ports. Empty if `arguments` must have them.
     pub(super) credentials: &'static str,
@@ -47,12 +48,22 @@ pub(super) const ETCD: Program = Program {
     fails_early: true,
     ports: &[
         ("etcd", Etcd, "root.secret"),
+        ("etcd", Grpc, "root.secret"),
         MEMBERS,
         ("operator", Client, "client.secret"),
     ],
 };
 
-pub(super) const PROGRAMS: [Program; 9] = [
+pub(super) const BANK: Program = Program {
+    name: "bank",
+    cluster: "bank",
+    arguments: "host --id 1 --data {data} --peer 1={host}:{peer} --listen {peer} --client-listen {client}",
+    credentials: "--peer-secret-file member.secret --admin-secret-file client.secret",
+    fails_early: false,
+    ports: &[MEMBERS, CLIENTS],
+};
+
+pub(super) const PROGRAMS: [Program; 14] = [
     KV,
     Program {
         arguments: "serve --engine raft --id 1 --data {data} --peer 1=127.0.0.1:{peer} --listen 127.0.0.1:{redis} \
@@ -68,7 +79,24 @@ pub(super) const PROGRAMS: [Program; 9] = [
         ports: &[("peer", Gossip, "member.secret")],
         ..KV
     },
+    Program {
+        arguments: "serve --engine raft --id 1 --data {data} --peer 1={host}:{peer} --listen 127.0.0.1:{redis}",
+        credentials: "--tls-cert node.pem --tls-key node.key --tls-ca ca.pem",
+        ports: &[("peer", MemberWithTls, "member.pem")],
+        ..KV
+    },
     ETCD,
+    Program {
+        arguments: "--name etcd --data-dir {data} --listen-peer-urls http://{host}:{peer} \
+            --listen-client-urls https://0.0.0.0:{etcd} --advertise-client-urls https://{host}:{etcd} \
+            --cert-file node.pem --key-file node.key",
+        credentials: "--peer-secret-file member.secret --client-cert-auth --trusted-ca-file client-ca.pem",
+        ports: &[
+            ("etcd", GrpcWithTls, "client.pem"),
+            ("etcd", Https("POST /v3/kv/range"), "client.pem"),
+        ],
+        ..ETCD
+    },
     Program {
         name: "reminders",
         cluster: "test",
@@ -93,6 +121,18 @@ pub(super) const PROGRAMS: [Program; 9] = [
         ports: &[("gateway", Https("POST /v1/queries"), "client.secret")],
     },
     Program {
+        name: "reminders",
+        cluster: "test",
+        arguments: "serve --cluster test --id 1 --data {data} --peer 1=127.0.0.1:{peer} --client-listen 0.0.0.0:{client} \
+            --gateway-listen 0.0.0.0:{gateway} --client-tls-cert node.pem --client-tls-key node.key",
+        credentials: "--client-ca client-ca.pem",
+        fails_early: true,
+        ports: &[
+            ("client", ClientWithTls, "client.pem"),
+            ("gateway", Https("POST /v1/queries"), "client.pem"),
+        ],
+    },
+    Program {
         name: "replicated-sqlite",
         cluster: "",
         arguments: "serve --id 1 --data {data} --peer 1=127.0.0.1:{peer} --gateway-listen 0.0.0.0:{gateway}",
@@ -100,14 +140,7 @@ pub(super) const PROGRAMS: [Program; 9] = [
         fails_early: true,
         ports: &[("gateway", Http("GET /changes/invalid"), "client.secret")],
     },
-    Program {
-        name: "bank",
-        cluster: "bank",
-        arguments: "host --id 1 --data {data} --peer 1={host}:{peer} --listen {peer} --client-listen {client}",
-        credentials: "--peer-secret-file member.secret --admin-secret-file client.secret",
-        fails_early: false,
-        ports: &[MEMBERS, CLIENTS],
-    },
+    BANK,
     Program {
         name: "disk-partitions",
         cluster: "texts",
@@ -116,5 +149,22 @@ pub(super) const PROGRAMS: [Program; 9] = [
         credentials: "",
         fails_early: false,
         ports: &[MEMBERS, ("client", Client, "member.secret")],
+    },
+    Program {
+        name: "examples/key_value",
+        cluster: "key-value",
+        arguments: "--secret-file member.secret --endpoints {host}:{client} node 1 --data {data} --peers {host}:{peer}",
+        credentials: "",
+        fails_early: false,
+        ports: &[MEMBERS, ("client", Client, "member.secret")],
+    },
+    Program {
+        name: "disk-state",
+        cluster: "texts",
+        arguments: "MEMBER_SECRET_FILE=member.secret ADMIN={host}:{client} QUORATE_SECRET_FILE=client.secret \
+            1 {data} {host}:{peer}",
+        credentials: "",
+        fails_early: false,
+        ports: &[MEMBERS, CLIENTS],
     },
 ];

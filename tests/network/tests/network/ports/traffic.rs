@@ -1,7 +1,6 @@
 //! Records all packets of a cluster on three hosts, and searches them for a stored value.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::Path;
 
 use quorate_network::Network;
@@ -31,8 +30,7 @@ impl<'a> Cluster<'a> {
         let hosts = IDS.map(|id| (id, network.address(id as usize).into()));
         let members = ProcessCluster::in_namespaces(hosts);
         for name in ["member.secret", "client.secret"] {
-            let path = members.write_file(name, super::credential(name));
-            fs::set_permissions(path, Permissions::from_mode(0o600)).unwrap();
+            members.write_file(name, super::credential(name));
         }
         network.record();
         Self { network, members }
