@@ -257,7 +257,6 @@ impl HandshakeIo {
             mut grant,
         } = self;
         if agreement.secret_use == SecretUse::Macs {
-            // A node that restarts learns only from its log that all members were upgraded.
             grant = grant.and(registry.security.old_members.grant());
         }
         if let Some(session) = session {

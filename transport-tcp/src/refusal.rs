@@ -35,7 +35,7 @@ pub(crate) enum Refusal {
     )]
     UnsupportedRelease { me: NodeId, peer: NodeId },
     #[error(
-        "node {peer} runs quorate 0.1.3, whose secret encrypts nothing, and node {me} refuses it, because its cluster is new or was upgraded completely; upgrade node {peer}, or start node {me} with --join if it has lost its data during an upgrade"
+        "node {peer} runs quorate 0.1.3, whose secret encrypts nothing, and node {me} refuses it, because it knows of no such member in its cluster; upgrade node {peer}. During an upgrade, start node {me} with --join if it has lost its data, and let a wrapper of its transport forward `refuse_old_members`"
     )]
     OldHandshake { me: NodeId, peer: NodeId },
     #[error(

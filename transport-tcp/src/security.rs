@@ -26,20 +26,20 @@ pub(crate) struct Security {
     pub(crate) tls: Option<Tls>,
 }
 
-/// Whether the handshake of release 0.1.3 is refused.
+/// Whether the handshake of release 0.1.3 is refused, which it is until the node accepts it.
 #[derive(Default, Debug)]
 pub(crate) struct OldMembers {
-    are_refused: AtomicBool,
+    are_accepted: AtomicBool,
     changes: Changes,
 }
 
 impl OldMembers {
     pub(crate) fn are_refused(&self) -> bool {
-        self.are_refused.load(Ordering::SeqCst)
+        !self.are_accepted.load(Ordering::SeqCst)
     }
 
     pub(crate) fn set_refused(&self, are_refused: bool) {
-        if self.are_refused.swap(are_refused, Ordering::SeqCst) != are_refused {
+        if self.are_accepted.swap(!are_refused, Ordering::SeqCst) == are_refused {
             self.changes.announce();
         }
     }

@@ -11,6 +11,8 @@ use std::time::Duration;
 use quorate_consensus_api::{Error, Incompatibility, NodeId, wire};
 use quorate_text::program_name;
 
+use crate::origin::age::ClusterAge;
+
 /// The highest level of quorate's own replicated behaviour in this build. A change of that
 /// behaviour must raise the level, and must depend on the agreed version
 /// ([`Applier::cluster_version`](crate::Applier::cluster_version)).
@@ -144,7 +146,8 @@ pub struct Upgrade {
     /// be behind.
     pub(crate) waited: Option<Duration>,
     pub(crate) has_agreed_schema: bool,
-    pub(crate) is_cluster_new: bool,
+    /// `None` while this node has no data, and has not heard from a cluster.
+    pub(crate) age: Option<ClusterAge>,
 }
 
 impl Upgrade {
@@ -154,14 +157,15 @@ impl Upgrade {
         self.has_agreed_schema
     }
 
-    /// Returns whether the cluster is known to have begun after release 0.1.3.
-    pub(crate) const fn is_cluster_new(&self) -> bool {
-        self.is_cluster_new
+    /// Returns whether this node refuses members of release 0.1.3. Returns `None` while the node
+    /// waits to join a cluster that it has not heard from, and whose members may all be that old.
+    pub(crate) fn refuses_old_members(&self) -> Option<bool> {
+        self.age.map(|age| age != ClusterAge::Mixed)
     }
 
-    /// Returns whether the cluster is known to have no member of release 0.1.3.
-    pub(crate) const fn has_no_old_members(&self) -> bool {
-        self.is_cluster_new || self.has_agreed_schema
+    /// Returns whether the cluster is known to have had members of release 0.1.3.
+    pub(crate) const fn accepts_old_clients(&self) -> bool {
+        matches!(self.age, Some(ClusterAge::Mixed | ClusterAge::Upgraded))
     }
 
     /// Checks whether all members can apply a command that needs version `machine` of the state

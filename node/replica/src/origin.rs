@@ -3,6 +3,7 @@
 //! A node stores the origin in the hard state of its log and in its snapshots.
 //! `docs/dev/store-identity.md` explains how members get it.
 
+pub(crate) mod age;
 pub(crate) mod continuation;
 pub(crate) mod initial_state;
 pub(crate) mod restoration;

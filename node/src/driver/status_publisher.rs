@@ -223,7 +223,9 @@ impl StatusPublisher {
             .is_none_or(|before| before.details != published.details)
         {
             let upgrade = replica.upgrade();
-            transport.refuse_old_members(upgrade.has_no_old_members());
+            if let Some(refuses) = upgrade.refuses_old_members() {
+                transport.refuse_old_members(refuses);
+            }
             let placement = replica.leader_placement();
             let engine_priority = replica.engine().priority();
             self.channel.details.send_replace(StatusDetails {

@@ -16,7 +16,7 @@ use quorate_lock::lock;
 use crate::host::bundle::{self, OVERHEAD_BYTES};
 use crate::host::link::GROUPS_MAX;
 use crate::host::mailbox::Mailbox;
-use crate::host::shared::HostShared;
+use crate::host::shared::{HostShared, OldMembers};
 
 /// The transport of a group. Group 0 uses the host's transport directly, like a plain node, and
 /// manages the peer addresses. Other groups send bundles.
@@ -74,9 +74,7 @@ impl Drop for GroupRegistration {
             group,
             ..
         } = &self.transport;
-        if lock(&shared.groups_with_old_members).contains(group) {
-            self.transport.refuse_old_members(true);
-        }
+        self.transport.update_old_members(|_| {});
         lock(&shared.mailboxes).remove(group);
         shared
             .counts
@@ -88,6 +86,24 @@ impl Drop for GroupRegistration {
 }
 
 impl GroupTransport {
+    /// Records that the group does not know yet whether it has members of release 0.1.3.
+    pub(crate) fn begin_joining(&self) {
+        self.update_old_members(|old| {
+            old.joining.insert(self.group);
+        });
+    }
+
+    /// Replaces the group's part in [`OldMembers`] with what `record` adds, and tells the host's
+    /// transport the result.
+    fn update_old_members(&self, record: impl FnOnce(&mut OldMembers)) {
+        let mut old = lock(&self.shared.old_members);
+        old.mixed.remove(&self.group);
+        old.joining.remove(&self.group);
+        record(&mut old);
+        self.shared
+            .with_transport(|transport| transport.refuse_old_members(old.are_refused()));
+    }
+
     /// Calls the host's transport if this is group 0. Otherwise returns the default value.
     fn if_group_zero<T: Default>(&self, call: impl FnOnce(&mut dyn Transport) -> T) -> T {
         if self.group != GroupId::ZERO {
@@ -218,16 +234,13 @@ impl Transport for GroupTransport {
         self.if_group_zero(|transport| transport.set_store(node, store));
     }
 
-    /// The groups share their connections, so the host refuses old members only if all groups do.
     fn refuse_old_members(&self, refuses: bool) {
-        let mut accepting = lock(&self.shared.groups_with_old_members);
-        if refuses {
-            accepting.remove(&self.group);
-        } else {
-            accepting.insert(self.group);
-        }
-        self.shared
-            .with_transport(|transport| transport.refuse_old_members(accepting.is_empty()));
+        self.update_old_members(|old| {
+            old.has_refused |= refuses;
+            if !refuses {
+                old.mixed.insert(self.group);
+            }
+        });
     }
 
     fn peers(&self) -> Vec<PeerConnection> {

@@ -42,10 +42,27 @@ pub(crate) struct HostShared {
     pub(crate) peers: Mutex<Peers>,
     /// The frames that the host's task has not collected yet, for each worker's queue.
     pub(crate) staged: Box<[Mutex<Staged>]>,
-    /// The running groups that may have a member of release 0.1.3.
-    pub(crate) groups_with_old_members: Mutex<BTreeSet<GroupId>>,
+    pub(crate) old_members: Mutex<OldMembers>,
     /// The host's transport. `None` once the host has ended.
     pub(crate) transport: Mutex<Option<Box<dyn Transport>>>,
+}
+
+/// The reasons for which a host accepts members of release 0.1.3. Its groups share their
+/// connections, so they cannot decide separately.
+#[derive(Default, Debug)]
+pub(crate) struct OldMembers {
+    /// The running groups that may have such a member.
+    pub(crate) mixed: BTreeSet<GroupId>,
+    /// The running groups that have no data, and have not heard from a member.
+    pub(crate) joining: BTreeSet<GroupId>,
+    /// Whether any group has refused such members. The host then belongs to a known cluster.
+    pub(crate) has_refused: bool,
+}
+
+impl OldMembers {
+    pub(crate) fn are_refused(&self) -> bool {
+        self.mixed.is_empty() && (self.has_refused || self.joining.is_empty())
+    }
 }
 
 /// The settings that are fixed when a host starts.

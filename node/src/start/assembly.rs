@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_consensus_api::{
     Clock, Engine, GroupId, Identity, SnapshotStorage, StartError, Transport,
 };
-use quorate_replica::internal::{AnyApplier, UpgradeInternals};
+use quorate_replica::internal::AnyApplier;
 use quorate_replica::{NodeConfig, Replica};
 use tokio::runtime::Handle;
 use tracing::Instrument;
@@ -78,7 +78,6 @@ impl<E: Engine> Parts<E> {
             Some(pools) => pools.reads.clone(),
             None => Pool::new("quorate-read", READ_THREADS, runtime.clone()),
         };
-        transport.refuse_old_members(replica.upgrade().has_no_old_members());
         let (publisher, status) =
             StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
         let database = applier.database().cloned();

@@ -248,7 +248,7 @@ fn start(
         stopped: OnceLock::new(),
         departures: Notify::new(),
         mailboxes: Mutex::default(),
-        groups_with_old_members: Mutex::default(),
+        old_members: Mutex::default(),
         peers: Mutex::new(Peers::new(settings, Prng(random.roll()))),
         transport: Mutex::new(Some(transport)),
     });

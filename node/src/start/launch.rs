@@ -10,7 +10,9 @@ use quorate_consensus_api::{
     Clock, ClusterName, Engine, EngineName, Identity, Incarnation, LogStorage, LogSummary,
     Membership, NodeId, Recovered, SnapshotStorage, StartError, StoreId, Transport,
 };
-use quorate_replica::internal::{ClusterContinuation, NodeConfigInternals, log_field};
+use quorate_replica::internal::{
+    ClusterContinuation, NodeConfigInternals, UpgradeInternals, log_field,
+};
 use quorate_replica::{NodeConfig, Replica, ReplicaSetup};
 use tokio::runtime::Handle;
 use tracing::Span;
@@ -181,7 +183,7 @@ pub(super) fn launch<E: Engine>(
     replica.connections_changed(clock.now(), &transport.peers());
     replica.attach_erased(&mut applier, snapshots.is_available())?;
     save_initial_state(&mut replica, &mut applier, &*snapshots, &fallback)?;
-    transport.attach(&identity)?;
+    attach_transport(&mut *transport, &replica, group_setup.as_ref())?;
     replica.advertise(transport.advertised_address());
     // A host may have connected before this replica starts, and sends it no event for those
     // connections.
@@ -197,6 +199,20 @@ pub(super) fn launch<E: Engine>(
         placement,
     };
     parts.start(service, group_setup, &runtime)
+}
+
+/// Attaches the transport, which first learns whether to refuse members of release 0.1.3. A node
+/// that waits to join accepts them until it hears from its cluster, unless its host knows better.
+fn attach_transport<E: Engine, P, R>(
+    transport: &mut dyn Transport,
+    replica: &Replica<E, P, R>,
+    group_setup: Option<&GroupSetup>,
+) -> Result<(), StartError> {
+    match (replica.upgrade().refuses_old_members(), group_setup) {
+        (None, Some(setup)) => setup.registration.transport.begin_joining(),
+        (refuses, _) => transport.refuse_old_members(refuses.unwrap_or(false)),
+    }
+    Ok(transport.attach(replica.identity())?)
 }
 
 /// Returns the validated name and initial membership of the cluster. A node that `joins` has no

@@ -15,7 +15,7 @@ use quorate_consensus_api::{
 use quorate_lock::lock;
 use quorate_node::internal::{WritePipeline, caught};
 use quorate_paxos::register::{
-    Answer, Body, Change, ChangeId, Message, Registers, Request, RequestId, RequestOutcome,
+    Answer, Body, Change, ChangeId, Message, Registers, Release, Request, RequestId, RequestOutcome,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -206,6 +206,14 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
                     tracing::warn!(node = self.node.0, "{reason}");
                     self.publish_connections();
                 }
+                TransportEvent::Connected(member) => {
+                    self.core.member_connected(member, &mut self.effects);
+                    self.publish_connections();
+                }
+                TransportEvent::Unreachable(member) => {
+                    self.core.member_unreachable(member);
+                    self.publish_connections();
+                }
                 _ => self.publish_connections(),
             }
             progressed = true;
@@ -274,6 +282,12 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             Ok((_, message))
                 if self.disk_space == DiskSpace::Exhausted && may_write_entry(&message.body) => {}
             Ok((store, message)) => {
+                if Release::is_sent_with(&message.body) {
+                    let release = decode_release(&frame.body);
+                    self.core.record_release(from, release, &mut self.effects);
+                    let refuses = self.core.release() == Release::Current;
+                    self.transport.refuse_old_members(refuses);
+                }
                 self.core
                     .message(now, (from, store), message, &mut self.effects);
             }
@@ -334,7 +348,11 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         message.encode(&mut self.scratch);
         let frame = Frame {
             head: self.scratch.split().freeze(),
-            body: Bytes::new(),
+            body: if Release::is_sent_with(&message.body) {
+                encode_release(self.core.release())
+            } else {
+                Bytes::new()
+            },
         };
         if self.transport.send(to, message.lane(), frame) == Err(SendError::TooLarge) {
             self.warn_once(format!(
@@ -361,6 +379,23 @@ const fn may_write_entry(body: &Body) -> bool {
         body,
         Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Seen(_) | Body::Supply { .. }
     )
+}
+
+/// Encodes a release as the body of a frame, which release 0.1.3 leaves empty and ignores.
+const fn encode_release(release: Release) -> Bytes {
+    Bytes::from_static(match release {
+        Release::Last => &[],
+        Release::Upgrading => &[1],
+        Release::Current => &[2],
+    })
+}
+
+const fn decode_release(body: &[u8]) -> Release {
+    match body {
+        [] => Release::Last,
+        [1, ..] => Release::Upgrading,
+        _ => Release::Current,
+    }
 }
 
 /// Decodes a frame into the sender's store id and the message.

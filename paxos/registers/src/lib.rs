@@ -59,7 +59,7 @@ use quorate_consensus_api::{
     Clock, ClusterName, EngineName, Identity, Incarnation, LogReader, LogStorage, Membership,
     PeerConnection, StartError, StoreId, Transport,
 };
-use quorate_paxos::register::Registers as Core;
+use quorate_paxos::register::{Registers as Core, Release};
 use thiserror::Error;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -218,6 +218,7 @@ impl Registers {
             node,
             problem: error.to_string(),
         })?;
+        transport.refuse_old_members(core.release() == Release::Current);
         transport.attach(&identity)?;
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let driver = Driver::new(

@@ -28,6 +28,8 @@ pub(super) struct Admission {
     pub(super) stage: Stage,
     /// The sequence number of the newest rejoin that this member knows of, which may be its own.
     pub(super) rejoin_number: u64,
+    /// Set while a member may run release 0.1.3. Holds the members that are known to be upgraded.
+    pub(super) upgraded: Option<BTreeSet<NodeId>>,
     /// Time of the next retry to the members that have not responded.
     pub(super) retry_at: Time,
     /// Time at which to warn about members that have not responded.
@@ -60,6 +62,10 @@ pub(super) enum Stage {
 const REJOINING: u8 = 1;
 const MEMBER: u8 = 2;
 const CONFIRMING: u8 = 3;
+/// Size of the stage and the rejoin number, which is all that release 0.1.3 writes and reads.
+const STAGE_BYTES: usize = 9;
+/// The byte after them, if no member runs that release.
+const NO_OLD_MEMBERS: u8 = 1;
 
 impl Admission {
     /// Restores the admission state from the hard state. A disk without an id is never recorded,
@@ -80,12 +86,14 @@ impl Admission {
                 _ => return Err(MessageError("the admission of this disk cannot be read")),
             },
         };
+        let is_old = hard_state.is_some_and(|it| it.get(STAGE_BYTES) != Some(&NO_OLD_MEMBERS));
         let refused = BTreeMap::new();
         let warnings = Vec::new();
         Ok(Self {
             store,
             stage,
             rejoin_number,
+            upgraded: is_old.then(BTreeSet::new),
             retry_at: now,
             warn_at,
             refused,
@@ -112,9 +120,9 @@ impl Admission {
         }
     }
 
-    /// Returns the hard state: the stage and the rejoin number.
+    /// Returns the hard state: the stage, the rejoin number, and the mark of a finished upgrade.
     fn encoded_stage(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(9);
+        let mut out = BytesMut::with_capacity(STAGE_BYTES + 1);
         out.put_u8(match self.stage {
             // `Discovering` is never written: there is nothing to persist until the other members
             // have responded.
@@ -123,6 +131,9 @@ impl Admission {
             Stage::Member | Stage::Replaced(_) => MEMBER,
         });
         out.put_u64_le(self.rejoin_number);
+        if self.upgraded.is_none() {
+            out.put_u8(NO_OLD_MEMBERS);
+        }
         out.freeze()
     }
 }
@@ -231,7 +242,7 @@ impl Registers {
     }
 
     /// Sends an admission message once all earlier writes are durable.
-    fn send(&self, to: NodeId, key: Bytes, body: Body, effects: &mut Effects<Message>) {
+    pub(super) fn send(&self, to: NodeId, key: Bytes, body: Body, effects: &mut Effects<Message>) {
         let ballot = Generation::new(self.admission.rejoin_number, self.node);
         effects.send(
             to,

@@ -29,6 +29,7 @@ mod messages;
 mod proposer;
 mod rejoin;
 mod state;
+mod upgrade;
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -43,6 +44,7 @@ use quorate_consensus_api::{
 pub use acceptor::{Accepted, Cell};
 pub use messages::{Body, Message};
 pub use state::{Answer, Change, ChangeId, RECENT_CHANGES_MAX, State};
+pub use upgrade::Release;
 
 use self::acceptor::Journal;
 use self::admission::Admission;

@@ -28,6 +28,8 @@ macro_rules! jobs_with {
 mod changed_types;
 mod finalize;
 mod initial_state;
+#[cfg(feature = "client")]
+mod last_release;
 mod migration;
 mod nested_enums;
 mod unversioned;

@@ -202,8 +202,17 @@ async fn unencrypted_frame_after_handshake_is_not_delivered() {
 }
 
 #[tokio::test]
+async fn member_of_last_release_is_refused_by_default() {
+    let (a, _reserved_port) = alone().await;
+    let sent = hello_offering(7, &identity(2), [7; 32]);
+    let mut old = RawPeer::dial_with_hello(a.tcp.local_addr(), &sent).await;
+    assert_eq!(old.read_frame().await.unwrap().kind, REFUSAL);
+}
+
+#[tokio::test]
 async fn member_of_last_release_is_accepted_until_node_refuses_it() {
     let (mut a, _reserved_port) = alone().await;
+    a.tcp.refuse_old_members(false);
     let sent = hello_offering(7, &identity(2), [7; 32]);
     let mut old = RawPeer::dial_with_hello(a.tcp.local_addr(), &sent).await;
     let received = old.read_frame().await.unwrap().head;

@@ -57,7 +57,7 @@ pub(super) async fn respond(
         let node = node.clone();
         let server = server.clone();
         async move {
-            let accepts_old = !node.upgrade().has_no_old_members();
+            let accepts_old = node.upgrade().refuses_old_members() == Some(false);
             // The caller logs the cause too, with the remedy.
             if let Err(error) = protocol
                 .respond(stream, &port, accepts_old, read_roster(&node, &server))

@@ -1,11 +1,10 @@
-//! A host tells its transport to refuse members of release 0.1.3 only if all its groups agree.
+//! A host with new partitions tells its transport to refuse members of release 0.1.3.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll};
 
 use ::quorate_tests::ClusterSetup;
-use ::quorate_tests::sum::Sum;
 use ::quorate_tests::wait::eventually;
 use quorate::local::LocalNetwork;
 use quorate::{Host, Raft};
@@ -16,7 +15,7 @@ use quorate_consensus_api::{
 use super::table::Table;
 use crate::Partitions;
 
-/// A transport that shows whether it refuses old members.
+/// A transport that shows whether it has ever accepted old members.
 struct Observed<T>(T, Arc<AtomicBool>);
 
 impl<T: Transport> Transport for Observed<T> {
@@ -37,37 +36,25 @@ impl<T: Transport> Transport for Observed<T> {
     }
 
     fn refuse_old_members(&self, refuses: bool) {
-        self.1.store(refuses, SeqCst);
+        self.1.fetch_or(!refuses, SeqCst);
     }
 }
 
 fn start_host() -> (Host<Raft>, Arc<AtomicBool>) {
-    let refuses = Arc::<AtomicBool>::default();
-    let transport = Observed(LocalNetwork::new().transport(1), refuses.clone());
+    let has_accepted = Arc::<AtomicBool>::default();
+    let transport = Observed(LocalNetwork::new().transport(1), has_accepted.clone());
     let builder = ClusterSetup::<Raft>::new("table", [1])
         .for_hosts()
         .host_builder(1);
-    (builder.transport(transport).start().unwrap(), refuses)
-}
-
-#[tokio::test]
-async fn host_without_group_zero_refuses_unless_any_group_may_have_old_members() {
-    let (host, refuses) = start_host();
-    let _new = host.group(1_u32, [1], Sum(0)).start().unwrap();
-    assert!(refuses.load(SeqCst));
-    let joining = host.group(2_u32, [2], Sum(0)).join().start().unwrap();
-    assert!(!refuses.load(SeqCst));
-    joining.shutdown().await;
-    drop(joining);
-    eventually("the refusal", async || refuses.load(SeqCst)).await;
+    (builder.transport(transport).start().unwrap(), has_accepted)
 }
 
 #[tokio::test]
 async fn new_partitions_refuse_also_after_split() {
-    let (host, refuses) = start_host();
+    let (host, has_accepted) = start_host();
     let builder = Partitions::<Table>::open(&host).hosts([1]).by_range(["m"]);
     let partitions = builder.start().unwrap();
     eventually("a split", async || partitions.split("t").await).await;
     eventually("all replicas", async || host.status().groups == 4).await;
-    eventually("the refusal", async || refuses.load(SeqCst)).await;
+    assert!(!has_accepted.load(SeqCst));
 }

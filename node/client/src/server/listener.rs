@@ -385,10 +385,10 @@ impl Shared {
         }
         let mut managed = self.managed().into_iter();
         if let Some(map) = managed.find_map(|groups| (groups.find)(GroupId::ZERO)) {
-            return !map.upgrade().is_cluster_new();
+            return map.upgrade().accepts_old_clients();
         }
         let served = lock(&self.served);
-        served.is_empty() || served.values().any(|it| !it.upgrade().is_cluster_new())
+        served.values().any(|it| it.upgrade().accepts_old_clients())
     }
 
     /// Runs the handshake, and then serves the connection until it ends.

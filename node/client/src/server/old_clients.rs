@@ -19,8 +19,8 @@ const REPORT_DURATION: Duration = Duration::from_mins(10);
 pub(crate) struct OldClients(Mutex<Option<(Option<SocketAddr>, Instant)>>);
 
 impl OldClients {
-    /// Tracks the connection of an old client, and returns once `are_accepted` is false. A node that
-    /// restarts learns only from its log that its cluster is new.
+    /// Tracks the connection of an old client, and returns once `are_accepted` is false. That
+    /// happens if a node that waits to join has first heard from another cluster.
     pub(crate) async fn track(&self, from: Option<SocketAddr>, are_accepted: impl Fn() -> bool) {
         while are_accepted() {
             *lock(&self.0) = Some((from, Instant::now()));

@@ -53,15 +53,10 @@ impl WaitingListener {
                     |_| Err::<(), String>(reason().chars().take(REASON_CHARS_MAX).collect());
                 let handshake = async {
                     let socket = access.secure(stream).await.ok()?;
-                    server_handshake(
-                        socket,
-                        cluster,
-                        access,
-                        || !access.refuses_old_clients,
-                        refusal,
-                    )
-                    .await
-                    .ok()
+                    // Without a node, nothing says that the cluster is older than encryption.
+                    server_handshake(socket, cluster, access, || false, refusal)
+                        .await
+                        .ok()
                 };
                 let _ = timeout(HANDSHAKE_TIMEOUT, handshake).await;
             }

@@ -366,8 +366,6 @@ impl AnyApplier {
         self.version = self.version.highest(version);
         if is_cluster_new {
             self.record_mut().begin_equal();
-            // An agreement has a schema only if no member runs release 0.1.3.
-            self.record_mut().is_cluster_new |= !schema.is_empty();
         }
         if let Some(id) = cluster_id {
             self.origin.get_or_init(|| Origin { id, initial: None });

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::{Encoding, Map, Plain};
+use quorate_consensus_api::internal::{Map, Plain};
 use quorate_consensus_api::{
-    ApplyContext, Index, LogTime, Membership, MessageError, NodeId, StoreId, Wire, wire,
+    ApplyContext, Index, LogTime, Membership, NodeId, StoreId, Wire, wire,
 };
 
 use crate::comparison::step::{Answer, Step};
@@ -36,26 +36,9 @@ pub struct Record {
     pub(super) wrong: Vec<NodeId>,
     pub(super) difference: Option<Difference>,
     pub(super) standing: Standing,
-    /// Whether the cluster, or that of its backup, began without any member of release 0.1.3.
-    pub(crate) is_cluster_new: bool,
 }
 
-wire!(Record { round, time, answers as Map<Plain, Plain>, late_micros, has_matched, wrong, difference, standing, is_cluster_new as TrailingFlag });
-
-/// A last field that takes a byte only if it is set.
-struct TrailingFlag;
-
-impl Encoding<bool> for TrailingFlag {
-    fn put(is_set: &bool, out: &mut BytesMut) {
-        if *is_set {
-            true.put(out);
-        }
-    }
-
-    fn take(from: &mut Bytes) -> Result<bool, MessageError> {
-        Ok(!from.is_empty() && bool::take(from)?)
-    }
-}
+wire!(Record { round, time, answers as Map<Plain, Plain>, late_micros, has_matched, wrong, difference, standing });
 
 /// What is known about the state that a record is stored with. It is part of each copy of that
 /// state, so a replica that receives a suspect state does not serve it either.
@@ -202,7 +185,6 @@ impl Record {
     pub(crate) fn leave_cluster(&mut self) {
         *self = Self {
             has_matched: self.has_matched,
-            is_cluster_new: self.is_cluster_new,
             ..Self::default()
         };
     }

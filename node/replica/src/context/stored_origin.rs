@@ -1,4 +1,4 @@
-//! [`StoredOrigin`]: stores the origin of a cluster in front of the engine's hard state.
+//! [`StoredOrigin`]: stores the origin and the age of a cluster in front of the engine's hard state.
 //!
 //! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So
 //! no storage needs to know about cluster IDs, and no entry is durable before the ID of its
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use quorate_consensus_api::{Batch, LogSummary, MessageError, NodeId, Op, StartError};
 
 use crate::format::hard_state::{self, HardState};
+use crate::origin::age::ClusterAge;
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::restoration::Restoration;
 use crate::origin::{Origin, SharedOrigin};
@@ -20,10 +21,10 @@ use crate::origin::{Origin, SharedOrigin};
 pub struct StoredOrigin {
     /// The origin, once it is known.
     pub shared: SharedOrigin,
-    /// Whether the origin is in the log, or its write is queued.
-    is_written: bool,
-    /// The engine's latest hard state, kept until the origin is written, because that write must
-    /// include it.
+    /// The age that is in the log with the origin, or whose write is queued.
+    age: Option<ClusterAge>,
+    /// The engine's latest hard state, kept while a write of the origin may follow, because that
+    /// write must include it.
     engine_state: Option<Box<Bytes>>,
 }
 
@@ -42,32 +43,47 @@ impl StoredOrigin {
             node,
             problem: "the cluster ID in its hard state is cut short".to_owned(),
         };
-        Ok(match take_origin(summary).map_err(cut_short)? {
-            Some(origin) => Self {
+        let mut stored = match take_origin(summary).map_err(cut_short)? {
+            Some((origin, age)) => Self {
                 shared: SharedOrigin::new(origin.into()),
-                is_written: true,
+                age: Some(age),
                 engine_state: None,
             },
-            None => Self {
-                engine_state: summary.hard_state.clone().map(Box::new),
-                ..Self::default()
-            },
-        })
+            None => Self::default(),
+        };
+        stored.keep_engine_state(summary.hard_state.as_ref());
+        Ok(stored)
+    }
+
+    /// Returns the age in the log, or `None` if the origin is not written yet.
+    pub const fn age(&self) -> Option<ClusterAge> {
+        self.age
+    }
+
+    /// Returns whether the origin will never be written again.
+    fn is_final(&self) -> bool {
+        self.age > Some(ClusterAge::Mixed)
+    }
+
+    fn keep_engine_state(&mut self, state: Option<&Bytes>) {
+        self.engine_state = state.filter(|_| !self.is_final()).cloned().map(Box::new);
     }
 
     pub(crate) fn get(&self) -> Option<&Origin> {
         self.shared.get()
     }
 
-    /// Returns the write that stores the origin, if the origin is known and not yet written.
-    pub(crate) fn next_write(&mut self) -> Option<Op> {
-        if self.is_written {
+    /// Returns the write that stores the origin, if the origin is known and not yet written with
+    /// `age`. All earlier writes of the engine must have passed [`add_to`](Self::add_to).
+    pub(crate) fn next_write(&mut self, age: ClusterAge) -> Option<Op> {
+        if self.is_final() || self.age == Some(age) {
             return None;
         }
-        let origin = self.shared.get()?;
-        self.is_written = true;
-        let engine_state = self.engine_state.take().map(|state| *state);
-        Some(Op::HardState(hard_state::with_origin(origin, engine_state)))
+        let origin = *self.shared.get()?;
+        self.age = Some(age);
+        let engine = self.engine_state.take().map(|state| *state);
+        self.keep_engine_state(engine.as_ref());
+        Some(Op::HardState(hard_state::with_origin(&origin, age, engine)))
     }
 
     /// Returns the write that records the rollback of this disk. It keeps the origin, which an
@@ -78,18 +94,15 @@ impl StoredOrigin {
 
     /// Adds the origin to each hard state of the engine in `batch`.
     pub(crate) fn add_to(&mut self, batch: Batch) -> Batch {
-        let add = |op| match (op, self.shared.get().filter(|_| self.is_written)) {
-            (Op::HardState(state), _) if !hard_state::is_from_engine(&state) => {
-                Op::HardState(state)
+        let add = |op| match op {
+            Op::HardState(state) if hard_state::is_from_engine(&state) => {
+                self.keep_engine_state(Some(&state));
+                Op::HardState(match self.get().zip(self.age) {
+                    Some((origin, age)) => hard_state::with_origin(origin, age, Some(state)),
+                    None => state,
+                })
             }
-            (Op::HardState(state), Some(origin)) => {
-                Op::HardState(hard_state::with_origin(origin, Some(state)))
-            }
-            (Op::HardState(state), None) => {
-                self.engine_state = Some(Box::new(state.clone()));
-                Op::HardState(state)
-            }
-            (op, _) => op,
+            op => op,
         };
         batch.into_ops().map(add).collect()
     }
@@ -134,13 +147,17 @@ pub fn is_rolled_back(summary: &LogSummary) -> bool {
 }
 
 /// Splits the origin off the hard state in `summary`, and leaves the engine's hard state there.
-fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, MessageError> {
+fn take_origin(summary: &mut LogSummary) -> Result<Option<(Origin, ClusterAge)>, MessageError> {
     let Some(state) = summary.hard_state.take() else {
         return Ok(None);
     };
-    let HardState { origin, engine } = HardState::decode(state)?;
+    let HardState {
+        origin,
+        age,
+        engine,
+    } = HardState::decode(state)?;
     summary.hard_state = engine;
-    Ok(origin)
+    Ok(origin.map(|origin| (origin, age)))
 }
 
 /// Returns a log summary as the engine sees it, without the cluster ID in the hard state. Returns
@@ -193,12 +210,33 @@ mod tests {
             "a log without an origin has only the state of the engine"
         );
         stored.shared.set(ORIGIN).unwrap();
-        let op = stored.next_write().unwrap();
+        let op = stored.next_write(ClusterAge::New).unwrap();
         write(&mut stored, &mut summary, op);
         assert_eq!(recovered(&summary), (Some(ORIGIN), Some("first".into())));
-        assert_eq!(stored.next_write(), None);
+        assert_eq!(stored.next_write(ClusterAge::New), None);
         write(&mut stored, &mut summary, Op::HardState("second".into()));
         assert_eq!(recovered(&summary), (Some(ORIGIN), Some("second".into())));
+    }
+
+    #[test]
+    fn end_of_upgrade_keeps_latest_vote_also_after_restart() {
+        for votes_again in [false, true] {
+            let mut summary = LogSummary::default();
+            let old = hard_state::with_origin(&ORIGIN, ClusterAge::Mixed, Some("first".into()));
+            summary.replay(&Op::HardState(old));
+            let mut stored = StoredOrigin::recover(&mut summary.clone(), NodeId(1)).unwrap();
+            assert_eq!(stored.next_write(ClusterAge::Mixed), None);
+            let vote = if votes_again { "second" } else { "first" };
+            if votes_again {
+                write(&mut stored, &mut summary, Op::HardState(vote.into()));
+            }
+            let op = stored.next_write(ClusterAge::Upgraded).unwrap();
+            write(&mut stored, &mut summary, op);
+            assert_eq!(recovered(&summary), (Some(ORIGIN), Some(vote.into())));
+            let mut stored = StoredOrigin::recover(&mut summary, NodeId(1)).unwrap();
+            assert_eq!(stored.age(), Some(ClusterAge::Upgraded));
+            assert_eq!(stored.next_write(ClusterAge::Mixed), None);
+        }
     }
 
     #[test]
@@ -210,7 +248,7 @@ mod tests {
         assert_eq!(summary.hard_state.as_deref(), Some(&b"\xffrolled\x01"[..]));
         assert_eq!(recovered(&summary), (None, None));
         stored.shared.set(ORIGIN).unwrap();
-        stored.next_write();
+        stored.next_write(ClusterAge::New);
         let op = stored.rollback_write();
         write(&mut stored, &mut summary, op);
         assert!(is_rolled_back(&summary));
@@ -219,7 +257,7 @@ mod tests {
 
     #[test]
     fn recover_truncated_hard_state_fails() {
-        let complete = hard_state::with_origin(&ORIGIN, None);
+        let complete = hard_state::with_origin(&ORIGIN, ClusterAge::Mixed, None);
         // With fewer than the eight bytes of the prefix, the state counts as that of the engine.
         for len in 8..complete.len() {
             let mut summary = LogSummary::default();

@@ -4,8 +4,11 @@
 //! ```text
 //!  8 bytes  ff "origin" 01
 //!           the origin
-//!  u8       1 if the engine's hard state follows, else 0
+//!  u8       1 plus the cluster's age if the engine's hard state follows, else 0
+//!           the engine's hard state, or else the age, unless that is 0
 //! ```
+//!
+//! Release 0.1.3 takes any value above 0 for 1, and ignores the bytes after a 0.
 //!
 //! A node that learns that its disk was rolled back replaces its hard state:
 //!
@@ -36,10 +39,11 @@
 //! While any of these logs is being written, its hard state is the 8 bytes ff "create" 01.
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::internal::{CONFLICT_SUFFIX, Encoding, Optional, ROLLBACK_PREFIX, Rest};
+use quorate_consensus_api::internal::{CONFLICT_SUFFIX, Encoding, ROLLBACK_PREFIX};
 use quorate_consensus_api::{MessageError, Wire};
 
 use crate::origin::Origin;
+use crate::origin::age::{ClusterAge, TrailingAge};
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::restoration::Restoration;
 
@@ -57,6 +61,8 @@ pub const INCOMPLETE: &[u8; 8] = b"\xffcreate\x01";
 pub(crate) struct HardState {
     /// The origin of the cluster, once it is known.
     pub(crate) origin: Option<Origin>,
+    /// The age that is stored with the origin.
+    pub(crate) age: ClusterAge,
     /// The engine's own hard state, such as its term and vote.
     pub(crate) engine: Option<Bytes>,
 }
@@ -80,23 +86,35 @@ impl HardState {
         }
         if !state.starts_with(ORIGIN_PREFIX) {
             return Ok(Self {
-                origin: None,
                 engine: Some(state),
+                ..Self::default()
             });
         }
-        let from = &mut state.slice(ORIGIN_PREFIX.len()..);
+        let mut from = state.slice(ORIGIN_PREFIX.len()..);
+        let origin = Some(Origin::take(&mut from)?);
+        let (age, engine) = match u8::take(&mut from)?.checked_sub(1) {
+            Some(code) => (ClusterAge::from_code(code), Some(from)),
+            None => (TrailingAge::take(&mut from)?, None),
+        };
         Ok(Self {
-            origin: Some(Origin::take(from)?),
-            engine: Optional::<Rest>::take(from)?,
+            origin,
+            age,
+            engine,
         })
     }
 }
 
-/// Returns the hard state that holds `origin` and the engine's hard state.
-pub(crate) fn with_origin(origin: &Origin, engine: Option<Bytes>) -> Bytes {
+/// Returns the hard state that holds `origin`, `age` and the engine's hard state.
+pub(crate) fn with_origin(origin: &Origin, age: ClusterAge, engine: Option<Bytes>) -> Bytes {
     let mut out = BytesMut::from(&ORIGIN_PREFIX[..]);
     origin.put(&mut out);
-    Optional::<Rest>::put(&engine, &mut out);
+    if let Some(engine) = engine {
+        (1 + age as u8).put(&mut out);
+        out.extend_from_slice(&engine);
+    } else {
+        0_u8.put(&mut out);
+        TrailingAge::put(&age, &mut out);
+    }
     // A storage keeps each group's hard state in memory, so avoid unused capacity.
     Bytes::copy_from_slice(&out)
 }
@@ -131,7 +149,7 @@ pub(crate) fn restoration(state: &Bytes) -> Option<Restoration> {
 pub(crate) fn rolled_back(origin: Option<&Origin>) -> Bytes {
     let mut state = ROLLBACK_PREFIX.to_vec();
     if let Some(origin) = origin {
-        state.extend_from_slice(&with_origin(origin, None));
+        state.extend_from_slice(&with_origin(origin, ClusterAge::Mixed, None));
     }
     state.into()
 }
@@ -167,12 +185,18 @@ mod tests {
             last: Index(5),
             fingerprint: [8; 16],
             tail_digest: [9; 16],
+            age: ClusterAge::Mixed,
         };
         let state = with_continuation(&written);
         let last = 5_u64.to_le_bytes();
         let fields = [&b"\xffengine\x01"[..], &[7; 16], &last, &[8; 16], &[9; 16]];
         assert_eq!(state, fields.concat());
         assert_eq!(continuation(&state), Some(written));
+        let age = ClusterAge::New;
+        let of_new_cluster = ClusterContinuation { age, ..written };
+        let longer = with_continuation(&of_new_cluster);
+        assert_eq!(longer, [&state[..], &[2]].concat());
+        assert_eq!(continuation(&longer), Some(of_new_cluster));
         assert_eq!(HardState::decode(state.clone()), Ok(HardState::default()));
         for len in CONTINUATION_PREFIX.len()..state.len() {
             assert!(HardState::decode(state.slice(..len)).is_err(), "{len}");
@@ -208,8 +232,11 @@ mod tests {
         for origin in [None, Some(origin)] {
             let state = with_conflict(origin.as_ref());
             assert!(has_conflict(&state) && !has_conflict(&rolled_back(origin.as_ref())));
-            let engine = None;
-            assert_eq!(HardState::decode(state), Ok(HardState { origin, engine }));
+            let expected = HardState {
+                origin,
+                ..HardState::default()
+            };
+            assert_eq!(HardState::decode(state), Ok(expected));
         }
     }
 
@@ -219,17 +246,24 @@ mod tests {
             id: ClusterId([7; 16]),
             initial: None,
         };
-        let state = with_origin(&origin, Some("vote".into()));
-        assert_eq!(
-            state,
-            [&b"\xfforigin\x01"[..], &[7; 16], b"\0\x01vote"].concat()
-        );
-        assert_eq!(
-            HardState::decode(state),
-            Ok(HardState {
+        for (age, engine, end) in [
+            (ClusterAge::Mixed, Some("vote"), &b"\x01vote"[..]),
+            (ClusterAge::Upgraded, Some("vote"), b"\x02vote"),
+            (ClusterAge::New, Some("vote"), b"\x03vote"),
+            (ClusterAge::Mixed, None, b"\0"),
+            (ClusterAge::Upgraded, None, b"\0\x01"),
+            (ClusterAge::New, None, b"\0\x02"),
+        ] {
+            let engine = engine.map(Bytes::from);
+            let state = with_origin(&origin, age, engine.clone());
+            let fields = [&b"\xfforigin\x01"[..], &[7; 16], &[0], end];
+            assert_eq!(state, fields.concat());
+            let expected = HardState {
                 origin: Some(origin),
-                engine: Some("vote".into())
-            })
-        );
+                age,
+                engine,
+            };
+            assert_eq!(HardState::decode(state), Ok(expected));
+        }
     }
 }

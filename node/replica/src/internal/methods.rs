@@ -47,8 +47,8 @@ internal_methods! {
     trait UpgradeInternals for Upgrade {
         fn allows(self: &Self, machine: u32) -> Option<Result<(), Error>>;
         fn has_agreed_schema(self: &Self) -> bool;
-        fn is_cluster_new(self: &Self) -> bool;
-        fn has_no_old_members(self: &Self) -> bool;
+        fn refuses_old_members(self: &Self) -> Option<bool>;
+        fn accepts_old_clients(self: &Self) -> bool;
     }
 
     trait NodeConfigInternals for NodeConfig {

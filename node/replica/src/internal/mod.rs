@@ -46,6 +46,7 @@ pub use crate::log_time::ClockRecord;
 pub use crate::message::admin_request::AdminRefusal;
 pub use crate::message::admin_request::without_stores;
 pub use crate::origin::SharedOrigin;
+pub use crate::origin::age::ClusterAge;
 pub use crate::origin::continuation::ClusterContinuation;
 pub use crate::origin::initial_state::Digesting;
 pub use crate::origin::restoration::Restoration;

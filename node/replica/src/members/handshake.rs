@@ -16,6 +16,7 @@ use crate::context::Context;
 use crate::members::Members;
 use crate::message::hello::Hello;
 use crate::message::peer_message::{NodeMessage, PeerMessage, StoreVerdict};
+use crate::origin::age::ClusterAge;
 use crate::status::Status;
 
 /// The result of a handshake.
@@ -52,6 +53,27 @@ impl<O: Clone> Members<O> {
                 .bootstrap
                 .as_ref()
                 .is_some_and(|bootstrap| bootstrap.is_ready),
+            age: self.offered_age(),
+        }
+    }
+
+    /// Returns the age in this node's hello.
+    pub(super) fn offered_age(&self) -> ClusterAge {
+        match self.versions.age() {
+            Some(age) => age,
+            None if self.bootstrap.is_some() => ClusterAge::New,
+            None => ClusterAge::Mixed,
+        }
+    }
+
+    /// Takes the age of the cluster from the `hello` of a member, if this node has no data and waits
+    /// to join. The hello that gives this node its origin is the last that counts.
+    pub(crate) fn learn_age(&mut self, hello: &Hello, cx: &Context) {
+        let is_joining = cx.origin.get().is_none()
+            && cx.engine_status.last.max(cx.engine_status.commit) == Index::ZERO
+            && (self.bootstrap.is_none() || self.stores.is_substitute());
+        if is_joining && hello.origin.is_some() {
+            self.versions.set_age(hello.age);
         }
     }
 
@@ -267,6 +289,7 @@ mod tests {
             initial: None,
             is_empty: false,
             is_ready: false,
+            age: ClusterAge::Mixed,
         };
         let of = |id| Hello {
             origin: Some(Origin {

@@ -72,6 +72,8 @@ impl<O: Clone> WatchedMembers<O> {
         cx: &mut Context,
     ) -> Option<BootstrapStep> {
         let decision = self.continue_bootstrap(cx)?;
+        let age = self.bootstrap.as_ref()?.agreed_age(self.offered_age());
+        self.versions.set_age(age);
         let bootstrap = self.bootstrap.as_mut()?;
         if let Some(origin) = decision.origin {
             cx.origin.shared.get_or_init(|| origin);

@@ -34,6 +34,7 @@ use self::stores::StoreGuard;
 use self::transport_peers::TransportPeers;
 use self::versions::Versions;
 use crate::config::NodeConfig;
+use crate::origin::age::ClusterAge;
 
 /// The replica's state about the members of its cluster. `O` is the type of the engine's options.
 #[derive(Debug)]
@@ -77,6 +78,14 @@ impl<O> Members<O> {
             bootstrap,
             versions: Versions::new(config.manual_finalize),
         }
+    }
+
+    /// Sets the age of the cluster, if the log tells it.
+    pub(crate) fn with_age(mut self, age: Option<ClusterAge>) -> Self {
+        if let Some(age) = age {
+            self.versions.set_age(age);
+        }
+        self
     }
 
     /// Returns whether no bootstrap, admin request, peer removal or removal check is in progress.

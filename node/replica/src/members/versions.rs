@@ -7,6 +7,7 @@
 //! agreement entry stops it. A member may offer less than it runs: see [`finalize`].
 
 mod agreed_schema;
+mod cluster_age;
 mod command_schemas;
 mod decode_checks;
 mod finalize;
@@ -25,6 +26,7 @@ use crate::members::versions::decode_checks::DecodeChecks;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::{ForwardRefusal, NodeMessage, PeerMessage, ProbeId};
 use crate::message::running_version::{ProgramDigests, RunningVersion};
+use crate::origin::age::ClusterAge;
 use crate::requests::proposals::Proposals;
 use crate::requests::queue::client_commands;
 
@@ -38,7 +40,8 @@ pub(crate) struct Versions {
     /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
     /// that offers an earlier version. Such a cluster has no version to roll back to.
     pub(crate) is_cluster_new: bool,
-    age: ClusterAge,
+    /// `None` while this node has no data, and has not heard from a cluster.
+    age: Option<ClusterAge>,
     /// The time at which a queued finalization is withdrawn, or [`Time::MAX`].
     withdraw_at: Time,
     reports: BTreeMap<NodeId, VersionReport>,
@@ -62,15 +65,6 @@ pub(crate) struct Versions {
     decode_checks: Option<Box<DecodeChecks>>,
     /// Set while the agreed schema lacks something of this program's schema.
     schema_proposal: Option<Box<SchemaProposal>>,
-}
-
-/// The evidence on whether the cluster began after release 0.1.3.
-#[derive(Default, Debug)]
-struct ClusterAge {
-    /// Whether the replicated state says so.
-    is_recorded_as_new: bool,
-    /// Whether any member has reported release 0.1.3 to this process.
-    has_met_last_release: bool,
 }
 
 /// The state of the version query to another member.
@@ -100,7 +94,7 @@ impl Versions {
             agreed: ClusterVersion::default(),
             is_manual,
             is_cluster_new: false,
-            age: ClusterAge::default(),
+            age: None,
             withdraw_at: Time::MAX,
             reports: BTreeMap::default(),
             query_at: Time::ZERO,
@@ -159,6 +153,7 @@ impl Versions {
             && !self.schemas.are_mixed()
             && self.decode_checks.is_none()
             && !self.is_schema_due(self.agreed, members, cx)
+            && !self.is_upgraded_without_schema(members, cx)
             && self.next_deadline() == Time::MAX
     }
 
@@ -333,16 +328,9 @@ impl Versions {
         }
     }
 
-    /// Records whether the replicated state says that the cluster began after release 0.1.3.
-    pub(crate) fn record_as_new(&mut self, is_new: bool) {
-        self.changes += u64::from(is_new != self.age.is_recorded_as_new);
-        self.age.is_recorded_as_new = is_new;
-    }
-
     /// Records that this process has found an existing cluster, instead of bootstrapping one.
     pub(crate) const fn cluster_found(&mut self) {
         self.is_cluster_new = false;
-        self.changes += 1;
     }
 
     /// Stops comparing programs with the members below the agreed version. They may have reported
@@ -375,8 +363,7 @@ impl Versions {
             own: *own,
             waited: *waited,
             has_agreed_schema: self.schemas.has_agreement,
-            is_cluster_new: self.age.is_recorded_as_new
-                || self.is_cluster_new && !self.age.has_met_last_release,
+            age: self.age(),
             behind: Vec::new(),
             awaits_finalize: self.holds_back(),
         };
@@ -418,7 +405,6 @@ impl Versions {
             ..running.version
         };
         let program = running.program;
-        self.age.has_met_last_release |= program.is_none();
         let version = MemberVersion {
             runs,
             offers,

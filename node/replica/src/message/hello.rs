@@ -6,12 +6,15 @@ use quorate_consensus_api::{MessageError, Wire};
 
 use crate::message::attachment::Attachment;
 use crate::origin::Origin;
+use crate::origin::age::ClusterAge;
 use crate::origin::initial_state::InitialState;
 
 /// The bit of [`Hello::is_empty`] in the flags.
 const IS_EMPTY: u8 = 1;
 /// The bit of [`Hello::is_ready`] in the flags.
 const IS_READY: u8 = 2;
+/// The position of the two bits of [`Hello::age`] in the flags.
+const AGE_SHIFT: u8 = 2;
 
 /// The sender's cluster identity. It is attached to the messages about stores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,12 +28,14 @@ pub(crate) struct Hello {
     /// Whether all other initial members have responded to the sender with a hello and with the
     /// same initial state.
     pub(crate) is_ready: bool,
+    /// The age of the cluster that the sender belongs to, or is about to bootstrap.
+    pub(crate) age: ClusterAge,
 }
 
 impl Hello {
     /// Encodes the hello: 1 byte of flags, the optional origin, and the optional initial state.
     pub(crate) fn attachment(&self) -> Attachment {
-        let mut flags = 0_u8;
+        let mut flags = (self.age as u8) << AGE_SHIFT;
         if self.is_empty {
             flags |= IS_EMPTY;
         }
@@ -55,6 +60,7 @@ impl Hello {
             initial: <Optional>::take(from)?,
             is_empty: flags & IS_EMPTY != 0,
             is_ready: flags & IS_READY != 0,
+            age: ClusterAge::from_code((flags >> AGE_SHIFT) & 3),
         }))
     }
 }
@@ -81,12 +87,13 @@ mod tests {
             initial: Some(initial),
             is_empty: false,
             is_ready: true,
+            age: ClusterAge::New,
         };
         let bytes = hello.attachment().into_bytes();
         assert_eq!(
             bytes,
             [
-                &[2, 1][..],
+                &[10, 1][..],
                 &[1; 16],
                 &[0, 1],
                 &9_u64.to_le_bytes(),

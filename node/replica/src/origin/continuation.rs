@@ -6,6 +6,7 @@
 use quorate_consensus_api::{ClusterId, Index, LogTime, wire};
 use sha2::{Digest, Sha256};
 
+use crate::origin::age::{ClusterAge, TrailingAge};
 use crate::origin::initial_state::InitialState;
 use crate::origin::{Origin, truncated};
 
@@ -20,20 +21,23 @@ pub struct ClusterContinuation {
     pub fingerprint: [u8; 16],
     /// The digest of the entries that this member's old log did not know to be committed.
     pub tail_digest: [u8; 16],
+    /// The age that the old log records.
+    pub age: ClusterAge,
 }
 
 wire!(ClusterContinuation {
     id,
     last,
     fingerprint,
-    tail_digest
+    tail_digest,
+    age as TrailingAge
 });
 
 impl ClusterContinuation {
     /// Returns the continuation of the cluster `id` from its snapshot of entry `last`, whose log
     /// time is `time`. A cluster has only one state at that index, so all its members get the same
     /// fingerprint.
-    pub fn of_snapshot(id: Option<ClusterId>, last: Index, time: LogTime) -> Self {
+    pub fn of_snapshot(id: Option<ClusterId>, last: Index, time: LogTime, age: ClusterAge) -> Self {
         let fingerprint = truncated(
             Sha256::new_with_prefix(id.map_or_default(|id| id.0))
                 .chain_update(last.0.to_le_bytes())
@@ -44,6 +48,7 @@ impl ClusterContinuation {
             last,
             fingerprint,
             tail_digest: [0; 16],
+            age,
         }
     }
 
@@ -78,6 +83,7 @@ mod tests {
             last: Index(5),
             fingerprint: [8; 16],
             tail_digest: [9; 16],
+            age: ClusterAge::Mixed,
         };
         let [upgraded, bootstrapped] =
             [None, Some(InitialState::BLANK)].map(|initial| Origin { id, initial });

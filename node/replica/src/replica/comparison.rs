@@ -26,9 +26,6 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.now = now;
         let log_time = self.log_clock.log_time(now).unwrap_or(wall);
         let was_disputed = self.cx.serving == Serving::Disputed;
-        self.members
-            .versions
-            .record_as_new(status.record.is_cluster_new);
         let comparisons = self.comparisons.as_mut();
         if let Some(cause) =
             comparisons.and_then(|it| it.set_status(status, log_time, &mut self.cx))

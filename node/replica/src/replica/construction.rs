@@ -34,6 +34,7 @@ use crate::members::joining::initial_state_error;
 use crate::members::learners::LearnerReports;
 use crate::members::steady::WatchedMembers;
 use crate::members::unsupported_peers::UnsupportedPeers;
+use crate::origin::age::ClusterAge;
 use crate::origin::continuation::ClusterContinuation;
 use crate::origin::initial_state::InitialState;
 use crate::origin::restoration::Restoration;
@@ -111,6 +112,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         // A log that has a cluster ID has completed its bootstrap.
         let bootstrap = Bootstrap::of(&identity, &setup, &summary, snapshot.as_ref(), restoration);
         let mut bootstrap = bootstrap.filter(|_| origin.get().is_none()).map(Box::new);
+        let recorded_age = origin.age().or(continuation.map(|it| it.age));
+        let age = recorded_age.or(age_of_log(&summary, bootstrap.is_some(), is_substitute));
         continue_cluster(continuation, bootstrap.as_deref_mut(), &origin);
         check_restored_members(node, bootstrap.as_deref(), &initial_members)?;
         match &bootstrap {
@@ -131,7 +134,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             is_substitute,
             snapshot.as_ref(),
             bootstrap,
-        );
+        )
+        .with_age(age);
         let status = engine.standing();
         let mut replica = Self {
             log: LogState::new(&config, status.commit, summary.compacted),
@@ -340,6 +344,22 @@ fn check_marks(node: NodeId, summary: &LogSummary) -> Result<(), StartError> {
         return Err(rollback_error(node));
     }
     Ok(())
+}
+
+/// Returns the age of the cluster for a log that records none. Returns `None` for an empty log that
+/// waits to join a cluster.
+fn age_of_log(summary: &LogSummary, bootstraps: bool, is_substitute: bool) -> Option<ClusterAge> {
+    let is_unused = summary.hard_state.is_none() && summary.runs().is_empty();
+    let first_mark = summary.snapshot.as_ref();
+    match first_mark.filter(|mark| mark.index > Index::ZERO) {
+        // A restored learner, or a crash between the snapshot of the initial state and the origin.
+        Some(mark) if is_unused && mark.generation == Generation::ZERO => Some(ClusterAge::New),
+        None if summary.runs().is_empty() => {
+            (bootstraps && !is_substitute).then_some(ClusterAge::New)
+        }
+        // Only data from before cluster IDs lacks the origin.
+        _ => Some(ClusterAge::Mixed),
+    }
 }
 
 /// Lets a log that a change of engine has created continue its cluster. A learner takes no part in

@@ -186,6 +186,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the encoded schema that the members have agreed on, as the applier knows it.
     pub fn schema_agreed(&mut self, schema: &Bytes) {
         self.members.versions.agree_on_schema(schema);
+        self.store_origin();
     }
 
     /// Reports that an entry or a snapshot has the log time `time`.

@@ -17,6 +17,7 @@ use crate::members::leaderless::changes_leaderless;
 use crate::members::learners::await_applied_reports;
 use crate::message::admin_request::AdminRequest;
 use crate::origin::Origin;
+use crate::origin::age::ClusterAge;
 use crate::replica::Replica;
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -112,7 +113,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Writes the origin to the log once it is known.
+    /// Writes the origin to the log once it is known, and again once the cluster is upgraded.
     #[cold]
     pub(super) fn store_origin(&mut self) {
         if self.members.is_bootstrapping() {
@@ -126,10 +127,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         {
             self.members.versions.agree(ClusterVersion::BOOTSTRAPPED);
         }
-        if let Some(op) = self.cx.origin.next_write() {
+        if self.cx.origin.get().is_some() && self.members.versions.age().is_none() {
+            // The origin is from an agreement or a snapshot, as in a cluster that began without an ID.
+            self.members.versions.set_age(ClusterAge::Mixed);
+        }
+        let is_first = self.cx.origin.age().is_none();
+        // The last write of a stopped node may be the record of a rollback.
+        if self.stopped.is_none()
+            && let Some(age) = self.members.versions.age()
+            && let Some(op) = self.cx.origin.next_write(age)
+        {
             self.effects.write(op);
             self.log.take_writes(&mut self.effects, &mut self.cx.origin);
-            self.transfers.await_origin(self.log.writes.last_queued());
+            if is_first {
+                self.transfers.await_origin(self.log.writes.last_queued());
+            }
         }
     }
 
@@ -181,6 +193,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Exchanges versions with the other members.
     #[cold]
     pub(super) fn exchange_versions(&mut self) {
+        let versions = &mut self.members.versions;
+        if versions.is_upgraded_without_schema(self.engine.membership(), &self.cx) {
+            versions.set_age(ClusterAge::Upgraded);
+            self.store_origin();
+        }
         self.members.exchange_versions(
             self.apply.queue.applied(),
             self.engine.membership(),

@@ -412,8 +412,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 "node {from} sent an invalid frame: its hello is cut short"
             ));
         };
-        if let Some(hello) = hello.filter(|_| !self.cx.is_hosted) {
-            self.members.record_cluster(from, &hello);
+        if let Some(hello) = &hello {
+            self.members.learn_age(hello, &self.cx);
+            if !self.cx.is_hosted {
+                self.members.record_cluster(from, hello);
+            }
         }
         if let PeerMessage::StoreVerdict { asked, verdict } = *message
             && let Some(hello) = hello
@@ -505,6 +508,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if let Some(origin) = hello.origin {
                 self.cx.origin.shared.get_or_init(|| origin);
             }
+            self.members.versions.set_age(hello.age);
             self.become_member(Membership::default());
         }
     }

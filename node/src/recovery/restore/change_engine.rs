@@ -6,7 +6,7 @@ use quorate_consensus_api::{
     ChangePosition, ClusterName, Engine, Index, LogStorage, Membership, NodeId, SnapshotMark,
     SnapshotReader, StartError,
 };
-use quorate_replica::internal::{ClusterContinuation, SnapshotHeader};
+use quorate_replica::internal::{ClusterContinuation, SnapshotHeader, StoredOrigin};
 
 use crate::recovery::history::base::read_snapshot;
 use crate::recovery::restore::new_log::{NewLog, SourceEnd, cluster_name, identity};
@@ -53,7 +53,8 @@ fn copy<Old: Engine, New: Engine>(
     new: impl LogStorage,
 ) -> Result<Index, StartError> {
     let refuse = |node, problem: &str| refuse(node, problem.to_owned());
-    old.attach(&identity(&cluster, old_node, Old::NAME))?;
+    let mut recovered = old.attach(&identity(&cluster, old_node, Old::NAME))?;
+    let age = StoredOrigin::recover(&mut recovered.outline, old_node)?.age();
     let Some(snapshot) = block_on(old.snapshots().latest())? else {
         return Err(refuse(
             old_node,
@@ -85,6 +86,7 @@ fn copy<Old: Engine, New: Engine>(
             header.cluster_id(),
             index,
             header.time,
+            age.unwrap_or_default(),
         )),
     };
     let end = SourceEnd {

@@ -77,11 +77,16 @@ impl<R: LogReader> Conversion<R> {
         check_voters(&history, &members)?;
         check_reach(&history, &members)?;
         let last = history.info().last;
+        let MemberLog {
+            mut summary, node, ..
+        } = own.member_log();
+        let age = StoredOrigin::recover(&mut summary, node)?.age();
         let continuation = ClusterContinuation {
             id,
             last,
             fingerprint: fingerprint(history.logs())?,
             tail_digest: tail_digest(&mut history, last)?,
+            age: age.unwrap_or_default(),
         };
         Ok(Self {
             history,

@@ -13,14 +13,14 @@ use quorate_consensus_api::{
 };
 use quorate_node::{MemoryLog, MemoryReader};
 use quorate_paxos::register::{
-    Answer, Body, Change, ChangeId, Message, Registers, State, Timeouts,
+    Answer, Body, Change, ChangeId, Message, Registers, Release, State, Timeouts,
 };
 use tokio::sync::{mpsc, oneshot};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
-use super::{Call, Driver, decode_frame};
+use super::{Call, Driver, decode_frame, decode_release, encode_release};
 use crate::{REQUESTS_MAX, RegisterError};
 
 const THIS_NODE: NodeId = NodeId(1);
@@ -599,4 +599,16 @@ fn repeated_warnings_are_logged_once() {
         "the disk has room again: requests are accepted",
     ];
     assert_eq!(*lines.0.lock().unwrap(), expected);
+}
+
+#[test]
+fn release_matches_documented_bytes() {
+    for (release, bytes) in [
+        (Release::Last, &[][..]),
+        (Release::Upgrading, &[1]),
+        (Release::Current, &[2]),
+    ] {
+        assert_eq!(encode_release(release), bytes);
+        assert_eq!(decode_release(bytes), release);
+    }
 }

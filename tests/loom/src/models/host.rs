@@ -114,7 +114,7 @@ fn start(scheduler: Arc<Scheduler>) -> (Arc<HostState>, mpsc::Receiver<Item>) {
         stopped: OnceLock::new(),
         departures: Notify::new(),
         mailboxes: Mutex::default(),
-        groups_with_old_members: Mutex::default(),
+        old_members: Mutex::default(),
         peers: Mutex::new(Peers::new(settings, Prng(1))),
         transport: Mutex::new(Some(Box::new(Recorder(recorder)))),
     };

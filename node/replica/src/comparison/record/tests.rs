@@ -256,19 +256,6 @@ fn record_matches_golden_bytes() {
     assert_eq!(Record::decode(&mut expected), log.record);
 }
 
-#[test]
-fn mark_of_new_cluster_is_stored_and_survives_restore() {
-    let mut record = Record {
-        is_cluster_new: true,
-        ..Record::default()
-    };
-    record.leave_cluster();
-    let mut out = BytesMut::new();
-    record.encode(&mut out);
-    assert!(out.ends_with(&[0, 0, 1]));
-    assert!(Record::decode(&mut out.freeze()).is_cluster_new);
-}
-
 proptest! {
     /// Each program has its own digest of the common state, and any answer may be missing.
     #[test]

@@ -11,6 +11,7 @@ use quorate_mutation::mutated;
 use crate::members::bootstrap::Bootstrap;
 use crate::message::hello::Hello;
 use crate::origin::Origin;
+use crate::origin::age::ClusterAge;
 use crate::origin::initial_state::InitialState;
 
 /// The result of a bootstrap.
@@ -51,6 +52,14 @@ impl<O: Clone> Bootstrap<O> {
             index: indexes.fold(self.state.index, Ord::max),
             ..self.state
         }
+    }
+
+    /// Returns the age of the cluster, if this node offers the age `own`. The members need not
+    /// derive the same age, because they differ only if the last old member was just upgraded.
+    pub(in crate::members) fn agreed_age(&self, own: ClusterAge) -> ClusterAge {
+        self.hellos()
+            .map(|(_, hello)| hello.age)
+            .fold(own, Ord::min)
     }
 
     /// Returns the initial members whose initial state differs from this node's state.

@@ -50,6 +50,11 @@ impl Versions {
         }
     }
 
+    /// Returns whether this program has a schema that fits into an entry.
+    pub(super) fn can_propose_schema(&self, cx: &Context) -> bool {
+        (1..=cx.config.command_bytes_max).contains(&self.schemas.own().service.len())
+    }
+
     /// Returns whether this node has to propose its schema while `agreed` is the agreed version.
     pub(super) fn is_schema_due(
         &self,
@@ -66,7 +71,7 @@ impl Versions {
         };
         self.schema_proposal.is_some()
             && agreed.covers(self.own)
-            && own.service.len() <= cx.config.command_bytes_max
+            && self.can_propose_schema(cx)
             && members.members().all(has_own_schema)
     }
 
