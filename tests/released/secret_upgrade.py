@@ -5,21 +5,21 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from common import PATIENCE, Cluster, Processes, wait_for
+from common import PATIENCE, Cluster, Processes, expect, wait_for
 from upgrade import MEMBERS, Appender, Counter, Load, upgrade_members
 
 REFUSAL = "whose secret encrypts nothing"
 
 
 @contextlib.contextmanager
-def cluster_with_files(new_kv):
+def cluster_with_files(new_kv, **options):
     """Yields an unstarted cluster, and the files with the secrets of its members and of its clients."""
     with tempfile.TemporaryDirectory(prefix="released-") as directory, Processes() as processes:
         files = [Path(directory, name) for name in ("member.secret", "client.secret")]
         for file in files:
             file.touch(0o600)
             file.write_text(f"the content of {file.name}")
-        yield Cluster(processes, new_kv, directory, ["--engine", "raft"]), *files
+        yield Cluster(processes, new_kv, directory, ["--engine", "raft"], **options), *files
 
 
 def start_all(cluster, kv):
@@ -102,6 +102,19 @@ def new_cluster(old_kv, new_kv):
             restart_all(cluster)
             for id in MEMBERS:
                 cluster.admin(id, "snapshot")
+
+
+def join_old_cluster(old_kv, new_kv):
+    """An empty node joins a cluster whose members all run the last release, and still reaches them after a restart."""
+    with cluster_with_files(new_kv, ids=(*MEMBERS, 4), joins=(4,)) as (cluster, members, _):
+        cluster.more += ["--secret-file", members]
+        start_all(cluster, old_kv)
+        cluster.start(4)
+        cluster.admin(1, "add", 4, cluster.peer[4])
+        expect("a write on the new node", 1, cluster.connect(4).patiently("INCR", "key"))
+        cluster.processes.stop(cluster.members[4])
+        cluster.start(4)
+        expect("a write after its restart", 2, cluster.connect(4).patiently("INCR", "key"))
 
 
 def first_secret(old_kv, new_kv):

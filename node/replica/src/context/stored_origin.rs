@@ -1,4 +1,4 @@
-//! [`StoredOrigin`]: stores the origin and the age of a cluster in front of the engine's hard state.
+//! [`StoredOrigin`]: stores a cluster's origin and age in front of the engine's hard state.
 //!
 //! Every storage treats the hard state as opaque bytes, and writes it in order with the entries. So
 //! no storage needs to know about cluster IDs, and no entry is durable before the ID of its

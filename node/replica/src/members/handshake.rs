@@ -66,8 +66,8 @@ impl<O: Clone> Members<O> {
         }
     }
 
-    /// Takes the age of the cluster from the `hello` of a member, if this node has no data and waits
-    /// to join. The hello that gives this node its origin is the last that counts.
+    /// Takes the age of the cluster from the `hello` of a member, if this node has no data and
+    /// waits to join. The hello that gives this node its origin is the last that counts.
     pub(crate) fn learn_age(&mut self, hello: &Hello, cx: &Context) {
         let is_joining = cx.origin.get().is_none()
             && cx.engine_status.last.max(cx.engine_status.commit) == Index::ZERO

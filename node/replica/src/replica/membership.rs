@@ -128,7 +128,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.members.versions.agree(ClusterVersion::BOOTSTRAPPED);
         }
         if self.cx.origin.get().is_some() && self.members.versions.age().is_none() {
-            // The origin is from an agreement or a snapshot, as in a cluster that began without an ID.
+            // No hello had the origin, so the cluster began without an ID.
             self.members.versions.set_age(ClusterAge::Mixed);
         }
         let is_first = self.cx.origin.age().is_none();
