@@ -185,6 +185,7 @@ pub(super) async fn call(routes: Router, request: Request) -> Response {
 #[cfg(test)]
 mod tests {
     use std::future::pending;
+    use std::net::SocketAddr;
 
     use axum::routing::get;
     use hyper_util::rt::TokioIo;
@@ -192,6 +193,34 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
+
+    /// Serves `routes` to one connection at a time, also under the name `own.test`.
+    async fn start(routes: Router) -> SocketAddr {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let hosts = vec!["own.test".to_owned()];
+        tokio::spawn(serve(
+            listener,
+            routes,
+            Audience::Loopback,
+            hosts,
+            1,
+            pending(),
+        ));
+        address
+    }
+
+    async fn send(address: SocketAddr, request: &str) -> TcpStream {
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(request.as_bytes()).await.unwrap();
+        client
+    }
+
+    async fn response_on(mut client: TcpStream) -> String {
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
+    }
 
     #[tokio::test]
     async fn port_for_other_machines_needs_wider_audience() {
@@ -208,52 +237,28 @@ mod tests {
 
     #[tokio::test]
     async fn connection_beyond_limit_waits_for_free_slot() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
         let routes = Router::new().route("/", get(async || "served"));
-        tokio::spawn(serve(
-            listener,
-            routes,
-            Audience::Loopback,
-            Vec::new(),
-            1,
-            pending(),
-        ));
+        let address = start(routes).await;
         let idle = TcpStream::connect(address).await.unwrap();
-        let mut waiting = TcpStream::connect(address).await.unwrap();
-        waiting.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
+        let mut waiting = send(address, "GET / HTTP/1.0\r\n\r\n").await;
         let early = timeout(Duration::from_millis(200), waiting.read_u8());
         assert!(early.await.is_err());
         drop(idle);
-        let mut response = String::new();
-        waiting.read_to_string(&mut response).await.unwrap();
+        let response = response_on(waiting).await;
         assert!(response.ends_with("served"), "{response}");
     }
 
     #[tokio::test]
     async fn web_page_of_other_origin_or_host_reaches_no_route() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
         let routes = Router::new().route("/", get(async || "served"));
-        let hosts = vec!["own.test".to_owned()];
-        tokio::spawn(serve(
-            listener,
-            routes,
-            Audience::Loopback,
-            hosts,
-            1,
-            pending(),
-        ));
+        let address = start(routes).await;
         for (headers, status) in [
             ("Host: own.test\r\nOrigin: http://own.test", 200),
             ("Host: own.test\r\nOrigin: http://other.test", 403),
             ("Host: other.test", 421),
         ] {
-            let mut client = TcpStream::connect(address).await.unwrap();
             let request = format!("GET / HTTP/1.1\r\nConnection: close\r\n{headers}\r\n\r\n");
-            client.write_all(request.as_bytes()).await.unwrap();
-            let mut response = String::new();
-            client.read_to_string(&mut response).await.unwrap();
+            let response = response_on(send(address, &request).await).await;
             assert!(
                 response.starts_with(&format!("HTTP/1.1 {status}")),
                 "{response}"
@@ -264,28 +269,16 @@ mod tests {
 
     #[tokio::test]
     async fn write_that_times_out_gets_status_that_is_not_retried() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
         let hang = async || {
             tokio::time::pause();
             tokio::time::advance(2 * REQUEST_TIMEOUT).await;
             pending::<()>().await;
         };
         let routes = Router::new().route("/", axum::routing::any(hang));
-        tokio::spawn(serve(
-            listener,
-            routes,
-            Audience::Loopback,
-            Vec::new(),
-            1,
-            pending(),
-        ));
+        let address = start(routes).await;
         for (method, status) in [("GET", " 504 "), ("POST", " 424 ")] {
-            let mut client = TcpStream::connect(address).await.unwrap();
             let request = format!("{method} / HTTP/1.0\r\n\r\n");
-            client.write_all(request.as_bytes()).await.unwrap();
-            let mut response = String::new();
-            client.read_to_string(&mut response).await.unwrap();
+            let response = response_on(send(address, &request).await).await;
             assert!(response.contains(status), "{response}");
             tokio::time::resume();
         }
@@ -293,9 +286,7 @@ mod tests {
 
     #[tokio::test]
     async fn upgraded_connection_has_address_and_frees_its_slot() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let upgrade = async |caller: ConnectInfo<std::net::SocketAddr>, request: Request| {
+        let upgrade = async |caller: ConnectInfo<SocketAddr>, request: Request| {
             tokio::spawn(async move {
                 let mut upgraded = TokioIo::new(hyper::upgrade::on(request).await.unwrap());
                 let text = format!("{}!", caller.0);
@@ -305,19 +296,12 @@ mod tests {
             StatusCode::SWITCHING_PROTOCOLS
         };
         let routes = Router::new().route("/", get(upgrade));
-        tokio::spawn(serve(
-            listener,
-            routes,
-            Audience::Loopback,
-            Vec::new(),
-            1,
-            pending(),
-        ));
+        let address = start(routes).await;
         let mut clients = Vec::new();
         for _ in 0..2 {
-            let mut client = TcpStream::connect(address).await.unwrap();
-            let request = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: test\r\n\r\n";
-            client.write_all(request).await.unwrap();
+            let request =
+                "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: test\r\n\r\n";
+            let mut client = send(address, request).await;
             let expected = format!("{}!", client.local_addr().unwrap());
             let mut received = Vec::new();
             while !received.ends_with(expected.as_bytes()) {
