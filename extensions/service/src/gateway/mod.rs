@@ -35,7 +35,6 @@
 mod access;
 mod changes;
 mod error;
-mod guarded_body;
 pub mod http_port;
 mod idempotency;
 mod json;

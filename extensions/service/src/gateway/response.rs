@@ -1,4 +1,5 @@
-//! Responses, and their shares of the budget for responses that clients have not read yet.
+//! Responses: their shares of the budget for responses that clients have not read yet, and their
+//! end once their secret is removed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use quorate::machine::Index;
-use quorate_net::internal::{ResponseBudget, ResponsePermit, SMALL_BYTES_MAX};
+use quorate_net::internal::{ResponseBudget, ResponsePermit, Revocation, SMALL_BYTES_MAX};
 use serde_json::json;
 
 use super::error::{GatewayError, json_response};
@@ -29,9 +30,21 @@ pub(super) fn reserve_body(
     budget: &ResponseBudget,
 ) -> Result<Response, GatewayError> {
     let bytes = response.body().size_hint().exact().unwrap_or(0);
-    Ok(match permit(bytes as usize, budget)? {
-        Some(permit) => response.map(|content| Body::new(Reserved { content, permit })),
-        None => response,
+    let Some(permit) = permit(bytes as usize, budget)? else {
+        return Ok(response);
+    };
+    Ok(Intercepted::wrap(response, move |body, cx| {
+        let frame = body.poll_frame(cx);
+        frame.map_ok(|frame| frame.map_data(|data| Reserved::bytes(data, permit.clone())))
+    }))
+}
+
+/// Makes the body of `response` fail at `revocation`, which closes its connection. This covers only
+/// one response, because a proxy sends the requests of many clients on the same connection.
+pub(super) fn guard_body(response: Response, mut revocation: Revocation) -> Response {
+    Intercepted::wrap(response, move |body, cx| {
+        revocation.check(cx).map_err(axum::Error::new)?;
+        body.poll_frame(cx)
     })
 }
 
@@ -68,38 +81,62 @@ pub(super) fn without_response(
     json_response(status, format!("{body}\n"))
 }
 
-/// Bytes or a body, with their share of the budget.
-struct Reserved<T> {
-    content: T,
-    permit: Arc<ResponsePermit>,
+/// Bytes with their share of the budget.
+struct Reserved {
+    content: Bytes,
+    _permit: Arc<ResponsePermit>,
 }
 
-impl Reserved<Bytes> {
+impl Reserved {
     /// Returns bytes that hold `permit`. hyper drops a body before it has written the last bytes.
     fn bytes(content: Bytes, permit: Arc<ResponsePermit>) -> Bytes {
-        Bytes::from_owner(Self { content, permit })
+        Bytes::from_owner(Self {
+            content,
+            _permit: permit,
+        })
     }
 }
 
-impl AsRef<[u8]> for Reserved<Bytes> {
+impl AsRef<[u8]> for Reserved {
     fn as_ref(&self) -> &[u8] {
         &self.content
     }
 }
 
-impl HttpBody for Reserved<Body> {
+type PolledFrame = Poll<Option<Result<Frame<Bytes>, axum::Error>>>;
+
+/// A body whose frames are polled through `poll`. It keeps the length of `body`.
+struct Intercepted<F> {
+    body: Body,
+    poll: F,
+}
+
+impl<F> Intercepted<F>
+where
+    F: FnMut(Pin<&mut Body>, &mut Context<'_>) -> PolledFrame + Send + Unpin + 'static,
+{
+    fn wrap(response: Response, poll: F) -> Response {
+        response.map(|body| Body::new(Self { body, poll }))
+    }
+}
+
+impl<F> HttpBody for Intercepted<F>
+where
+    F: FnMut(Pin<&mut Body>, &mut Context<'_>) -> PolledFrame + Unpin,
+{
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let frame = Pin::new(&mut self.content).poll_frame(cx);
-        frame.map_ok(|frame| frame.map_data(|data| Reserved::bytes(data, self.permit.clone())))
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> PolledFrame {
+        let Self { body, poll } = self.get_mut();
+        poll(Pin::new(body), cx)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.content.size_hint()
+        self.body.size_hint()
     }
 }

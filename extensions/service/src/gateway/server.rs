@@ -21,7 +21,8 @@ use quorate::internal::caught;
 use quorate_net::ByteStream;
 use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
 use quorate_net::internal::{
-    AcceptLoop, Admission, ConnectionLimit, Grant, RequestBudget, RequestPermit, SMALL_BYTES_MAX,
+    AcceptLoop, Admission, ConnectionLimit, Grant, RequestBudget, RequestPermit, Revocation,
+    SMALL_BYTES_MAX,
 };
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
@@ -31,9 +32,9 @@ use tracing::Instrument;
 use super::PORT;
 use super::access::{Access, Caller};
 use super::error::GatewayError;
-use super::guarded_body::GuardedBody;
 use super::http_port;
 use super::idempotency::idempotency_key;
+use super::response::guard_body;
 use super::routes::{COMMANDS, required_permission};
 use super::upload::{Upload, UploadLimits};
 
@@ -143,8 +144,9 @@ impl Server {
             .await;
     }
 
-    /// Passes a request to its route, and converts a timeout or a panic to an error.
-    async fn route(&self, request: Request, may_write: bool) -> Response {
+    /// Passes a request to its route, and converts a timeout, a panic or the removal of the
+    /// request's secret to an error.
+    async fn route(&self, request: Request, may_write: bool, grant: Grant) -> Response {
         // A command may wait for the node's budget, for a version and for its commit. The node's
         // own error is more exact, so it must come first.
         let route_timeout = 3 * self.request_timeout;
@@ -152,25 +154,38 @@ impl Server {
         let has_key = request.uri().path() == COMMANDS
             && idempotency_key(request.headers()).is_ok_and(|key| key.is_some());
         let mut routed = pin!(http_port::call(self.routes.clone(), request));
-        let routed = poll_fn(|cx| match caught(|| routed.as_mut().poll(cx)) {
-            Ok(polled) => polled.map(Ok),
-            Err(message) => Poll::Ready(Err(message)),
+        let mut revocation = Revocation::of(grant);
+        let mut is_revoked = false;
+        let routed = poll_fn(|cx| {
+            is_revoked = revocation.check(cx).is_err();
+            if is_revoked {
+                let cause = "the secret of the request was removed while the request ran";
+                let error = GatewayError::new(StatusCode::UNAUTHORIZED, "wrong_secret", cause);
+                return Poll::Ready(Err(error.with_remedy("use the current secret")));
+            }
+            let polled = caught(|| routed.as_mut().poll(cx))
+                .map_err(|message| GatewayError::panicked("the handler of a request", &message))?;
+            polled.map(Ok)
         });
         let error = match timeout(route_timeout, routed).await {
-            Ok(Ok(response)) => return response,
-            Ok(Err(message)) => GatewayError::panicked("the handler of a request", &message),
+            Ok(Ok(response)) => return guard_body(response, revocation),
+            Ok(Err(error)) => error,
             Err(_) => {
                 let cause = format!("the request did not end within {route_timeout:?}");
                 GatewayError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", cause)
             }
         };
-        if has_key {
+        let mut response = if has_key {
             error.with_possible_keyed_effect().into_response()
         } else if may_write {
             error.with_possible_effect().into_response()
         } else {
             error.into_response()
+        };
+        if is_revoked {
+            http_port::close_after(&mut response);
         }
+        response
     }
 }
 
@@ -181,8 +196,9 @@ impl Connection {
         let mut upload = Upload::take(&mut request, &server.uploads);
         let response = match self.prepare(&mut request, &mut upload, required).await {
             Ok((_reserved, grant)) => {
-                let response = server.route(request, required > Permission::Read).await;
-                GuardedBody::wrap(response, grant)
+                server
+                    .route(request, required > Permission::Read, grant)
+                    .await
             }
             Err(refusal) => {
                 upload.discard().await;
