@@ -1,13 +1,16 @@
 //! Clients and operators over TLS.
 
-use quorate::Client;
+use std::time::Duration;
+
 use quorate::admin::AdminClient;
 use quorate::client::{
     ClientAccess, ClientCredentials, ClientTls, ListenerTls, Permission, Remote, Secret,
 };
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
+use quorate::{Client, Error};
 use quorate_tests::authority::Authority;
+use quorate_tests::wait::eventually;
 use tokio::net::TcpListener;
 
 use super::served::{Counter, LONG, Served};
@@ -44,7 +47,11 @@ async fn removed_credentials<E: Engine>() {
 
     let anonymous = ClientTls::from_pem(&servers.pem()).unwrap();
     let [certificate, key] = clients.issue(&["client"]);
-    let [by_certificate, outdated, rotated] = [
+    let members_authority = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&members_authority, servers.pem()).unwrap();
+    let client_tls = ClientTls::from_file(&members_authority).unwrap();
+    let [distrusting, by_certificate, outdated, rotated] = [
+        ClientCredentials::from(client_tls.clone()).secret(Secret::new(NEW).unwrap()),
         anonymous
             .clone()
             .certificate_pem(&certificate, &key)
@@ -54,10 +61,18 @@ async fn removed_credentials<E: Engine>() {
         ClientCredentials::from(anonymous).secret(rotating.clone()),
     ]
     .map(|credentials| {
-        let members =
-            Remote::members_with_credentials("counters", [(1_u64, &address)], credentials);
-        Client::<Counter>::with_config(members, ClientConfig::default())
+        let members: Vec<_> =
+            Remote::members_with_credentials("counters", [(1_u64, &address)], credentials)
+                .collect();
+        // Both clients use the same connection. A client retries a refusal until its timeout.
+        let impatient = ClientConfig::default().request_timeout(Duration::from_millis(200));
+        [ClientConfig::default(), impatient]
+            .map(|config| Client::<Counter>::with_config(members.clone(), config))
     });
+    let [by_certificate, impatient_by_certificate] = by_certificate;
+    let [outdated, impatient_outdated] = outdated;
+    let [rotated, _] = rotated;
+    let [distrusting, impatient_distrusting] = distrusting;
     writers.replace(OLD, &[NEW]).unwrap();
     for client in [&by_certificate, &outdated, &rotated] {
         client.execute(&1).await.unwrap();
@@ -70,12 +85,26 @@ async fn removed_credentials<E: Engine>() {
     assert_eq!(outdated.query(&()).await, Ok(4));
     outdated.execute(&1).await.unwrap_err();
     readers.replace(b"the new secret of readers", &[]).unwrap();
-    outdated.query(&()).await.unwrap_err();
+    assert_handshake_fails(&impatient_outdated).await;
+
+    assert_eq!(distrusting.query(&()).await, Ok(4));
+    std::fs::write(&members_authority, clients.pem()).unwrap();
+    client_tls.reload().unwrap();
+    assert_handshake_fails(&impatient_distrusting).await;
 
     assert_eq!(by_certificate.query(&()).await, Ok(4));
     std::fs::write(&trusted, servers.pem()).unwrap();
     tls.reload().unwrap();
-    by_certificate.query(&()).await.unwrap_err();
+    assert_handshake_fails(&impatient_by_certificate).await;
+}
+
+/// Asserts that no query succeeds, until a query fails at the handshake of a new connection.
+async fn assert_handshake_fails(client: &Client<Counter>) {
+    eventually("a failed handshake", async || {
+        let error = client.query(&()).await.unwrap_err();
+        matches!(error, Error::HandshakeFailed { .. })
+    })
+    .await;
 }
 
 async fn encrypted<E: Engine>() {

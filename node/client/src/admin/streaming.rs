@@ -8,6 +8,7 @@ use quorate_consensus_api::Error;
 use quorate_net::{Reader, Writer};
 use tokio::time::timeout;
 
+use crate::client::connection::split;
 use crate::client::remote::Remote;
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::message::Reply;
@@ -66,7 +67,7 @@ impl<'a> StreamingCall<'a> {
         remote: &Remote,
         call: AdminCall,
     ) -> Result<Self, Error> {
-        let (reader, writer) = remote.dial().await?.into_split();
+        let (reader, writer) = split(remote.dial().await?);
         let mut connection = Self {
             address,
             reader,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_consensus_api::Error;
 use quorate_lock::lock;
+use quorate_net::internal::Grant;
 use quorate_net::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{Notify, OnceCell, mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -64,7 +65,7 @@ impl Connection {
         socket: Socket<ByteStream>,
         ended: Option<Arc<Notify>>,
     ) -> Self {
-        let (reader, writer) = socket.into_split();
+        let (reader, writer) = split(socket);
         let (frames, queue) = mpsc::channel(QUEUE_MAX);
         let replies = Mutex::new(Some(BTreeMap::new()));
         let in_flight = Arc::new(InFlight {
@@ -152,6 +153,15 @@ impl Connection {
         guard.is_cancellable = call.is_cancellable();
         receiver.await.map_err(|_| lost)
     }
+}
+
+/// Splits a connection to a member. The halves fail once the client no longer trusts the member's
+/// certificate.
+pub(crate) fn split(socket: Socket<ByteStream>) -> (Reader, Writer) {
+    if !socket.uses_tls() {
+        return socket.into_split();
+    }
+    Socket::Plain(Grant::attached_to(socket.get_ref()).guard(socket)).into_split()
 }
 
 impl Drop for Connection {

@@ -2,7 +2,7 @@
 
 mod attempts;
 pub(crate) mod config;
-mod connection;
+pub(crate) mod connection;
 pub(crate) mod credentials;
 mod dial;
 pub(crate) mod endpoint;

@@ -10,13 +10,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_consensus_api::{Address, TransportError};
-use quorate_net::Socket;
-use quorate_net::tls::{self, CertificateAudit, Reloadable, Source, Sources};
+use quorate_net::internal::Grant;
+use quorate_net::tls::{self, CertificateAudit, PeerChain, Reloadable, Source, Sources};
+use quorate_net::{ByteStream, Socket};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error};
+use tokio_rustls::rustls::{
+    AlertDescription, CertificateError, ClientConfig, Error, RootCertStore,
+};
+use tokio_rustls::{TlsConnector, TlsStream};
 
 use crate::protocol::wire::PROTOCOL;
 
@@ -49,6 +52,13 @@ struct Files {
     authority: Source,
     /// The client's certificate and its key.
     client_certificate: Option<(Source, Source)>,
+}
+
+/// The configuration that is built from [`Files`].
+#[derive(Debug)]
+struct Loaded {
+    config: Arc<ClientConfig>,
+    roots: Arc<RootCertStore>,
 }
 
 impl ClientTls {
@@ -125,8 +135,8 @@ impl ClientTls {
         })
     }
 
-    /// Reloads the files. New connections use the new certificates; existing connections are not
-    /// affected.
+    /// Reloads the files. New connections use the new certificates. An existing connection ends
+    /// only if the CA of its member is no longer in the file.
     ///
     /// # Errors
     /// If a file is invalid, or a certificate has expired or is not valid yet; nothing changes
@@ -136,7 +146,8 @@ impl ClientTls {
     }
 
     /// Runs the TLS handshake on a connection to a custom listener that calls
-    /// [`ListenerTls::accept`](crate::ListenerTls::accept). `address` is the dialled address.
+    /// [`ListenerTls::accept`](crate::ListenerTls::accept). `address` is the dialled address. The
+    /// stream fails once a reload removes the CA of the listener.
     ///
     /// # Errors
     /// If one side does not accept the other's certificate, or the listener does not use TLS.
@@ -148,23 +159,30 @@ impl ClientTls {
         let host = address
             .ip()
             .map_or_else(|| address.host().to_owned(), |ip| ip.to_string());
-        self.handshake(stream, Some(host))
-            .await
-            .map_err(TransportError)
+        let handshake = self.handshake(ByteStream::new(stream), Some(host));
+        let socket = handshake.await.map_err(TransportError)?;
+        Ok(Grant::attached_to(socket.get_ref()).guard(socket))
     }
 
     /// Runs the TLS handshake with a member. `host` is the host in the member's address. The error
-    /// is a message for the user.
-    pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    /// is a message for the user. The socket's stream carries the grant of the member's certificate.
+    pub(crate) async fn handshake(
         &self,
-        stream: S,
+        stream: ByteStream,
         host: Option<String>,
-    ) -> Result<Socket<S>, String> {
+    ) -> Result<Socket<ByteStream>, String> {
         let name = self.name.clone().or_else(|| host?.try_into().ok());
         let name = name.ok_or("no certificate can hold the name of its host; set a server name")?;
-        let config = self.files.loaded(Arc::clone);
+        let config = self.files.loaded(|loaded| loaded.config.clone());
         match TlsConnector::from(config).connect(name, stream).await {
-            Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),
+            Ok(stream) => {
+                let mut stream = TlsStream::from(stream);
+                if let Some(chain) = PeerChain::of(&stream) {
+                    let grant = self.files.grant(move |it| chain.is_trusted_server(&it.roots));
+                    grant.attach_to(stream.get_mut().0);
+                }
+                Ok(Socket::Tls(Box::new(stream)))
+            }
             Err(error) => Err(refusal_in(&error).unwrap_or_else(|| {
                 format!(
                     "it does not respond with TLS ({error}); give it a certificate, or connect without TLS"
@@ -175,7 +193,7 @@ impl ClientTls {
 }
 
 impl Sources for Files {
-    type Loaded = Arc<ClientConfig>;
+    type Loaded = Loaded;
 
     fn load(&self, audit: &mut CertificateAudit) -> Result<Self::Loaded, TransportError> {
         let remedy = "give the authority that signs the members' certificates";
@@ -186,7 +204,10 @@ impl Sources for Files {
             }
             None => None,
         };
-        tls::caller(authorities.roots, identity.as_ref(), PROTOCOL)
+        Ok(Loaded {
+            config: tls::caller(authorities.roots.clone(), identity.as_ref(), PROTOCOL)?,
+            roots: authorities.roots,
+        })
     }
 }
 

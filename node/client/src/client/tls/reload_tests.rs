@@ -1,15 +1,22 @@
-//! Tests of the authorities of a listener: mistakes at a start and at a reload, and removals.
+//! Tests of the authorities of a listener and of a client: mistakes and removals.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
+use quorate_net::ByteStream;
 use quorate_test_base::authority::Authority;
 use quorate_test_base::files::write_private;
 use tempfile::NamedTempFile;
 use tokio::io::AsyncReadExt;
 use tokio::join;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::Permission::{Administer, Read};
-use crate::{ClientTls, ListenerTls};
+use crate::client::connection::Connection;
+use crate::{ClientCredentials, ClientTls, ListenerTls};
 
 fn listener_tls(authority: &Authority) -> ListenerTls {
     let [certificate, key] = authority.issue(&["localhost", "db1.test"]);
@@ -90,6 +97,47 @@ async fn stream_of_custom_listener_fails_only_if_its_authority_is_removed() {
         .iter_mut()
         .map(|(near, _)| near.read_u8().now_or_never().is_some());
     assert_eq!(has_failed.collect::<Vec<_>>(), [false, true]);
+}
+
+#[tokio::test]
+async fn connections_of_client_end_only_if_their_authority_is_removed() {
+    let [kept, removed] = ["kept", "removed"].map(Authority::named);
+    let file = NamedTempFile::new().unwrap();
+    write_private(&file, [kept.pem(), removed.pem()].concat());
+    let client = ClientTls::from_file(&file).unwrap();
+    let credentials = ClientCredentials::from(client.clone());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let dial = async || {
+        TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap()
+    };
+    let address = "localhost:1".parse().unwrap();
+    let ended = Arc::new(Notify::new());
+    let mut connections = Vec::new();
+    for tls in [&kept, &removed].map(listener_tls) {
+        let accept = async || {
+            tls.accept(listener.accept().await.unwrap().0)
+                .await
+                .unwrap()
+        };
+        let (far, custom) = join!(accept(), client.connect(dial().await, &address));
+        let stream = ByteStream::new(dial().await);
+        let (member, socket) = join!(accept(), credentials.secure(stream, "localhost:1"));
+        let connection = Connection::new(String::new(), socket.unwrap(), Some(ended.clone()));
+        connections.push((custom.unwrap(), connection, [far, member]));
+    }
+    write_private(&file, kept.pem());
+    client.reload().unwrap();
+    let has_failed = connections
+        .iter_mut()
+        .map(|(custom, ..)| custom.read_u8().now_or_never().is_some());
+    assert_eq!(has_failed.collect::<Vec<_>>(), [false, true]);
+    timeout(Duration::from_secs(30), ended.notified())
+        .await
+        .unwrap();
+    let has_ended = connections.iter().map(|it| it.1.has_ended());
+    assert_eq!(has_ended.collect::<Vec<_>>(), [false, true]);
 }
 
 #[tokio::test]
