@@ -79,6 +79,18 @@ impl Directory {
                     .with_remedy("give each node and each client once, or choose another name"),
             );
         }
+        // A failed `openssl rand > FILE` leaves such a file, and no program starts with it.
+        let is_empty = |name: &&String| match std::fs::read(self.path(name)) {
+            Ok(content) => content.trim_ascii().is_empty(),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        if let Some(name) = self.kept.iter().find(is_empty) {
+            return Err(
+                Explanation::new(format!("{} is empty", self.show(name))).with_remedy(
+                    "copy the cluster's file there, or delete it and repeat the command",
+                ),
+            );
+        }
         let remedy = "correct that, and repeat the command";
         create_directory(&self.path, Access::OwnerOnly)
             .map_err(|error| Explanation::new(error).with_remedy(remedy))?;

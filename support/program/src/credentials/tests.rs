@@ -176,3 +176,14 @@ fn certificate_for_reader_of_etcd_is_refused() {
     let outcome = Command::parse_from(words).options.run(Program::Etcd, None);
     assert!(outcome.is_err_and(|error| error.cause.contains("does not limit")));
 }
+
+#[test]
+fn existing_empty_secret_is_refused_and_nothing_is_written() {
+    let root = tempfile::tempdir().unwrap();
+    for content in ["", " \r\n"] {
+        fs::write(root.path().join("client.secret"), content).unwrap();
+        let error = run(root.path(), "").unwrap_err();
+        assert!(error.contains("client.secret is empty"), "{error}");
+        assert_eq!(files(root.path()).len(), 1);
+    }
+}
