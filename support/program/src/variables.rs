@@ -10,7 +10,8 @@
 //! | an added word of another setting, in a name of at least two | `ORDERS_PEER_TLS_CA` | `ORDERS_TLS_CA` |
 //! | the prefix `QUORATE_` | `QUORATE_KV_DATA` | `KV_DATA` |
 //!
-//! Empty variables are skipped, and so are those that Kubernetes sets for each Service.
+//! Empty variables are skipped, and so are those that Kubernetes sets for each Service. A
+//! credential that nothing else sets has [further checks](Variables::refuse_lost_credentials).
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -18,10 +19,23 @@ use std::ffi::OsString;
 /// Minimum length of a name in which one wrong character counts as a mistake. A shorter name, such
 /// as `ID` or `DATA`, is that close to too many other names.
 const MISSPELT_CHARS_MIN: usize = 5;
+/// Minimum length of a program's name in which two swapped letters or a plural count as a mistake.
+const SWAPPED_CHARS_MIN: usize = 4;
+/// The words that name a credential.
+const CREDENTIALS: &str = "SECRET PASSWORD REQUIREPASS ADMINPASS CA CERT";
+/// The further words in the name of a port's credential. Any other word, as in `SMTP_PASSWORD`,
+/// names a setting that protects no port.
+const QUALIFIERS: &str = "CLIENT PEER OPERATOR HTTP READ ADMIN TLS TRUSTED AUTH";
+/// The credentials that the tool `quorate` and the other clients read, with the prefix `QUORATE_`.
+const OF_CLIENTS: [&[&str]; 3] = [&["SECRET"], &["TLS", "CA"], &["TLS", "CERT"]];
 
 /// Environment variables, by name.
 #[derive(Clone, Default, Debug)]
-pub struct Variables(BTreeMap<String, OsString>);
+pub struct Variables {
+    set: BTreeMap<String, OsString>,
+    /// The names of the variables that are empty, and so count as unset.
+    empty: Vec<String>,
+}
 
 /// The variables with a program's prefix.
 #[derive(Clone, Default, Debug)]
@@ -34,21 +48,26 @@ pub struct Selection<'a> {
 }
 
 impl Variables {
-    /// Keeps the variables of `all` that are not empty. `std::env::vars_os` returns those of this
-    /// process.
+    /// Collects the variables of `all`. `std::env::vars_os` returns those of this process.
     pub fn new(all: impl IntoIterator<Item = (impl Into<OsString>, impl Into<OsString>)>) -> Self {
-        let set = all.into_iter().filter_map(|(name, value)| {
-            let name = name.into().into_string().ok()?;
+        let mut variables = Self::default();
+        for (name, value) in all {
+            let Ok(name) = name.into().into_string() else {
+                continue;
+            };
             let value: OsString = value.into();
-            let is_set = !value.to_string_lossy().trim().is_empty();
-            is_set.then_some((name, value))
-        });
-        Self(set.collect())
+            if value.to_string_lossy().trim().is_empty() {
+                variables.empty.push(name);
+            } else {
+                variables.set.insert(name, value);
+            }
+        }
+        variables
     }
 
     /// Returns the value of the variable `name`.
     pub fn get(&self, name: &str) -> Option<&OsString> {
-        self.0.get(name)
+        self.set.get(name)
     }
 
     /// Returns the variables that begin with `prefix`, such as `ORDERS_`. `known` has the full
@@ -58,7 +77,7 @@ impl Variables {
     /// A message that names a variable, and the settings that it is close to.
     pub fn select(&self, prefix: &str, known: &[String]) -> Result<Selection<'_>, String> {
         let mut selection = Selection::default();
-        for (name, value) in &self.0 {
+        for (name, value) in &self.set {
             if self.is_injected(name) {
                 continue;
             }
@@ -73,6 +92,48 @@ impl Variables {
             }
         }
         Ok(selection)
+    }
+
+    /// Refuses a variable that was probably meant to give a port its credential, unless another
+    /// source does that. Such a variable is empty, has a misspelt `prefix`, or has `QUORATE_`
+    /// instead. `known` has the full names of all settings, and `given` those with a value.
+    ///
+    /// # Errors
+    /// A message that names the variable.
+    pub fn refuse_lost_credentials(
+        &self,
+        prefix: &str,
+        known: &[String],
+        given: &[String],
+    ) -> Result<(), String> {
+        let program = words(prefix);
+        for setting in known {
+            let whole = words(setting);
+            let Some(credential) = stem(&whole).strip_prefix(&program[..]) else {
+                continue;
+            };
+            let is_same = |other: &String| stem(&words(other)) == stem(&whole);
+            if !is_credential(credential) || given.iter().any(is_same) {
+                continue;
+            }
+            if self.empty.contains(setting) {
+                return Err(format!(
+                    "{setting} is empty; give it a value, or unset it to run without this credential"
+                ));
+            }
+            let is_misplaced = |name: &&String| {
+                let name = normalized(name);
+                match stem(&words(&name)).strip_suffix(credential) {
+                    Some(["QUORATE"]) => !OF_CLIENTS.contains(&credential),
+                    Some(other) => is_misspelt_program(other, &program),
+                    None => false,
+                }
+            };
+            if let Some(name) = self.set.keys().find(is_misplaced) {
+                return Err(near_miss(name, setting));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether Kubernetes has set `name`, even if a setting has that name. For a Service
@@ -115,10 +176,50 @@ fn refuse_near_miss(name: &str, prefix: &str, known: &[String]) -> Result<(), St
         return Ok(());
     }
     let meant: Vec<_> = meant.iter().map(|name| format!("{prefix}{name}")).collect();
-    Err(format!(
-        "{name} is no setting; did you mean {}? If it has another purpose, rename or unset it",
-        meant.join(" or ")
-    ))
+    Err(near_miss(name, &meant.join(" or ")))
+}
+
+fn near_miss(name: &str, meant: &str) -> String {
+    format!(
+        "{name} is no setting; did you mean {meant}? If it has another purpose, rename or unset it"
+    )
+}
+
+/// Returns whether the `stem` of a setting names a credential of a port.
+fn is_credential(stem: &[&str]) -> bool {
+    let is_in = |list: &str, word: &str| list.split(' ').any(|it| it == word);
+    stem.iter().any(|word| is_in(CREDENTIALS, word))
+        && stem
+            .iter()
+            .all(|word| is_in(CREDENTIALS, word) || is_in(QUALIFIERS, word))
+}
+
+/// Returns whether `given` is the name of `program` with other separators, or with a mistake in one
+/// word. Names that differ in a digit or in a short word, such as `SHARD1` and `SHARD2`, or
+/// `ORDERS_A` and `ORDERS_B`, belong to different programs.
+fn is_misspelt_program(given: &[&str], program: &[&str]) -> bool {
+    let is_mistake = |given: &str, word: &str| {
+        let is_plural = [(given, word), (word, given)]
+            .iter()
+            .any(|(long, short)| long.strip_suffix('S') == Some(short));
+        // A swap is one edit only in the distance of Damerau.
+        let is_swapped = strsim::levenshtein(given, word) == 2;
+        let chars_min = if is_plural || is_swapped {
+            SWAPPED_CHARS_MIN
+        } else {
+            MISSPELT_CHARS_MIN
+        };
+        word.len() >= chars_min
+            && strsim::damerau_levenshtein(given, word) == 1
+            && given
+                .matches(char::is_numeric)
+                .eq(word.matches(char::is_numeric))
+    };
+    if given.len() != program.len() {
+        return given.concat() == program.concat();
+    }
+    let different: Vec<_> = given.iter().zip(program).filter(|(a, b)| a != b).collect();
+    matches!(different[..], [(given, word)] if is_mistake(given, word))
 }
 
 /// Returns the closest of the `known` names, if `name` is nearly one of them. The names have no
@@ -277,5 +378,70 @@ mod tests {
         }
         let (own, _) = select(&[("KV_PORT", "80"), ("KV_SERVICE_PORT", "81")]).unwrap();
         assert_eq!(own, ["KV_PORT", "KV_SERVICE_PORT"]);
+    }
+
+    /// Checks a single variable for `program`, which has no value for any setting.
+    fn check(program: &str, name: &str, value: &str) -> Result<(), String> {
+        let settings = SETTINGS
+            .split(' ')
+            .chain(["SMTP_PASSWORD", "SECRET_OPTIONAL"]);
+        let known: Vec<_> = settings.map(|it| format!("{program}_{it}")).collect();
+        let variables = Variables::new([(name, value)]);
+        variables.refuse_lost_credentials(&format!("{program}_"), &known, &[])
+    }
+
+    #[test]
+    fn credential_with_nearly_right_prefix_is_refused() {
+        for (program, prefix) in [
+            ("REMINDERS", "REMINDER"),
+            ("REMINDERS", "remindres"),
+            ("REMINDERS", "QUORATE"),
+            ("BANK", "BANKS"),
+            ("BANK", "BNAK"),
+            ("MY_SHOP", "MYSHOP"),
+        ] {
+            let name = format!("{prefix}_CLIENT_SECRET_FILE");
+            let message = check(program, &name, "a").unwrap_err();
+            assert_eq!(
+                message,
+                near_miss(&name, &format!("{program}_CLIENT_SECRET_FILE"))
+            );
+        }
+    }
+
+    #[test]
+    fn variable_of_other_program_is_no_lost_credential() {
+        for (program, name) in [
+            ("ORDERS", "QUORATE_SECRET_FILE"),
+            ("ORDERS", "QUORATE_TLS_CA"),
+            ("ORDERS", "QUORATE_TLS_CERT"),
+            ("ORDERS", "QUORATE_KV_CLIENT_SECRET_FILE"),
+            ("ORDERS", "OAUTH_CLIENT_SECRET"),
+            ("ORDERS", "CLIENT_SECRET"),
+            ("ORDERS", "ORDER_ID"),
+            ("ORDERS", "ORDER_SERVICE_PORT"),
+            ("ORDERS", "ORDERS2_SECRET_FILE"),
+            ("SHARD1", "SHARD2_SECRET_FILE"),
+            ("ORDERS_A", "ORDERS_B_SECRET_FILE"),
+            ("BANK", "RANK_SECRET_FILE"),
+            ("KV", "VK_CLIENT_SECRET"),
+        ] {
+            assert_eq!(check(program, name, "a"), Ok(()), "{name}");
+        }
+    }
+
+    #[test]
+    fn empty_variable_is_refused_only_for_credential_of_port() {
+        for name in ["KV_SECRET_FILE", "KV_REQUIREPASS", "KV_CLIENT_ADMIN_CA"] {
+            assert!(check("KV", name, " ").is_err_and(|it| it.contains("is empty")));
+        }
+        for name in [
+            "KV_DATA",
+            "KV_SMTP_PASSWORD",
+            "KV_SECRET_OPTIONAL",
+            "QUORATE_CLIENT_CA",
+        ] {
+            assert_eq!(check("KV", name, ""), Ok(()), "{name}");
+        }
     }
 }

@@ -128,12 +128,17 @@ impl Action {
 
 /// Returns warnings about `variables`, which name no flag. Images and charts set such variables for
 /// their scripts, so only a name that is nearly that of a flag with an effect is an error.
-fn check_unknown(variables: &Variables) -> Result<Vec<String>, String> {
-    let known: Vec<_> = table::names_with_effect()
-        .map(|name| name.to_ascii_uppercase().replace('-', "_"))
-        .map(|name| format!("{VARIABLE_PREFIX}{name}"))
-        .collect();
-    Ok(variables.select(VARIABLE_PREFIX, &known)?.warnings)
+fn check_unknown(variables: &Variables, flags: &Flags) -> Result<Vec<String>, String> {
+    let variable = |name: &str| {
+        let name = name.to_ascii_uppercase().replace('-', "_");
+        format!("{VARIABLE_PREFIX}{name}")
+    };
+    let known: Vec<_> = table::names_with_effect().map(variable).collect();
+    let given = table::names_with_effect().filter(|name| flags.given(name).is_some());
+    let given: Vec<_> = given.map(variable).collect();
+    let warnings = variables.select(VARIABLE_PREFIX, &known)?.warnings;
+    variables.refuse_lost_credentials(VARIABLE_PREFIX, &known, &given)?;
+    Ok(warnings)
 }
 
 /// Returns true if Go parses `value` as the boolean `false`.
@@ -179,7 +184,6 @@ impl Flags {
                 None => others.push((variable, value)),
             }
         }
-        let mut unknown = check_unknown(&Variables::new(others))?;
         let file = given
             .iter()
             .rfind(|given| given.entry.name == "config-file")
@@ -204,7 +208,8 @@ impl Flags {
                 _ => flags.set(entry, value.trim(), spelling)?,
             }
         }
-        flags.warnings.append(&mut unknown);
+        let unknown = check_unknown(&Variables::new(others), &flags)?;
+        flags.warnings.extend(unknown);
         Ok(flags)
     }
 
@@ -222,6 +227,12 @@ impl Flags {
         match entry.effect {
             Effect::Supported { .. } if entry.is_switch && !is_off && !is_on(value) => {
                 return Err(format!("{given_as} is {value:?}: write true or false"));
+            }
+            // etcd has no such flag, so no chart writes it without a value.
+            Effect::Supported { .. } if entry.name == "peer-secret-file" && value.is_empty() => {
+                return Err(format!(
+                    "{given_as} is empty; give it a value, or leave it out to run without this credential"
+                ));
             }
             Effect::Supported { .. } => {
                 self.values.insert(entry.name, value.to_owned());

@@ -255,6 +255,8 @@ fn variable_that_is_nearly_a_flag_is_refused() {
         ("ETCD_CLIENT_CERT_AUHT", "ETCD_CLIENT_CERT_AUTH"),
         ("ETCD_PEER_CA_FILE", "ETCD_PEER_TRUSTED_CA_FILE"),
         ("QUORATE_ETCD_CERT_FILE", "ETCD_CERT_FILE"),
+        ("QUORATE_PEER_SECRET_FILE", "ETCD_PEER_SECRET_FILE"),
+        ("ECTD_CLIENT_CERT_AUTH", "ETCD_CLIENT_CERT_AUTH"),
     ] {
         let refused = read(&[], &[(variable, "a")]).unwrap_err();
         assert!(
@@ -262,6 +264,15 @@ fn variable_that_is_nearly_a_flag_is_refused() {
             "{refused}"
         );
     }
+}
+
+#[test]
+fn empty_secret_of_members_is_refused_but_empty_flag_of_etcd_is_unset() {
+    let empty = [("ETCD_PEER_SECRET_FILE", "")];
+    let refused = read(&[], &empty).unwrap_err();
+    assert!(refused.contains("_SECRET_FILE is empty"), "{refused}");
+    read(&["--peer-secret-file=s"], &empty).unwrap();
+    read(&[], &[("ETCD_CERT_FILE", "")]).unwrap();
 }
 
 #[test]

@@ -65,6 +65,12 @@ fn variable_that_would_be_ignored_stops_start() {
             "KV_COLOUR",
             "KV_COLOUR is no setting, and is ignored",
         ),
+        ("serve", "QUORATE_REQUIREPASS", "mean KV_REQUIREPASS"),
+        (
+            "node",
+            "QUORATE_CLIENT_SECRET_FILE",
+            "mean KV_CLIENT_SECRET_FILE?",
+        ),
         ("node", "KV_SECRET", "mean KV_SECRET_FILE?"),
         ("node", "KV_REQUIREPASS", "`serve` reads KV_REQUIREPASS"),
         ("join", "KV_CONFIG", "`serve` reads KV_CONFIG"),

@@ -11,7 +11,7 @@ use quorate_program::variables::{Selection, Variables};
 use crate::settings::setting::{self, CONFIG, Setting};
 
 /// The environment variables whose names begin with the program's name. An empty variable counts as
-/// unset.
+/// unset, unless a port would lose its credential.
 pub(super) struct Environment {
     program: String,
     variables: Variables,
@@ -21,6 +21,12 @@ pub(super) struct Environment {
 pub(super) fn variable(program: &str, flag: &str) -> String {
     let name = format!("{program}_{flag}").to_ascii_uppercase();
     name.replace(|sign: char| !sign.is_ascii_alphanumeric(), "_")
+}
+
+/// Returns whether `given` has `flag`. The flag may belong to another subcommand.
+pub(super) fn is_on_command_line(flag: &Arg, given: &ArgMatches) -> bool {
+    let id = given.ids().find(|id| *id == flag.get_id());
+    id.and_then(|id| given.value_source(id.as_str())) == Some(ValueSource::CommandLine)
 }
 
 impl Environment {
@@ -63,18 +69,31 @@ impl Environment {
         given: &ArgMatches,
     ) -> Result<(), String> {
         let flags = self.flags(command);
-        let is_given = |flag: &&Arg| {
-            let id = given.ids().find(|id| *id == flag.get_id());
-            id.and_then(|id| given.value_source(id.as_str())) == Some(ValueSource::CommandLine)
-        };
+        let is_given = |flag: &&Arg| is_on_command_line(flag, given);
         let mut names = self.select(command)?.settings.into_iter().map(|it| it.0);
         match names.find(|name| !flags.get(*name).is_some_and(is_given)) {
             Some(name) => Err(format!(
                 "only the subcommand `{}` reads {name}; use that subcommand, or replace the variable with its flag",
                 command.get_name()
             )),
-            None => Ok(()),
+            None => self.refuse_lost_credentials(command, |flag| is_given(&flag)),
         }
+    }
+
+    /// Refuses a variable that was probably meant to set a credential of `command`, unless the flag
+    /// of that credential `has_value`.
+    pub(super) fn refuse_lost_credentials(
+        &self,
+        command: &Command,
+        has_value: impl Fn(&Arg) -> bool,
+    ) -> Result<(), String> {
+        let flags = self.flags(command);
+        let known: Vec<_> = flags.keys().cloned().collect();
+        let given = flags.into_iter().filter(|(_, flag)| has_value(flag));
+        let given: Vec<_> = given.map(|(name, _)| name).collect();
+        let prefix = variable(&self.program, "");
+        self.variables
+            .refuse_lost_credentials(&prefix, &known, &given)
     }
 
     /// Returns the variables with the program's prefix. A name that is nearly a setting of

@@ -35,7 +35,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use quorate_program::{command_line, printable};
 
-use self::environment::{Environment, variable};
+use self::environment::{Environment, is_on_command_line, variable};
 use self::setting::{CONFIG, Setting};
 pub use self::template::template;
 
@@ -127,6 +127,10 @@ fn collect(
         None => Vec::new(),
     };
     settings.extend(environment.settings(command)?);
+    environment.refuse_lost_credentials(command, |flag| {
+        is_on_command_line(flag, given)
+            || settings.iter().any(|it| it.flag.get_id() == flag.get_id())
+    })?;
     // A flag's own variable, such as `QUORATE_LOG_FORMAT`, also takes precedence over the file.
     let is_overridden = |setting: &Setting| {
         given

@@ -191,6 +191,26 @@ fn mistake_in_variable_fails_with_its_name() {
 }
 
 #[test]
+fn variable_that_would_lose_credential_is_refused_unless_credential_is_given() {
+    for (variable, expected) in [
+        (("MY_SHOP_CLIENT_SECRET_FILE", " "), "_FILE is empty"),
+        (
+            ("MY_SHOPS_CLIENT_SECRET_FILE", "s"),
+            "mean MY_SHOP_CLIENT_SECRET_FILE?",
+        ),
+        (
+            ("QUORATE_CLIENT_SECRET_FILE", "s"),
+            "mean MY_SHOP_CLIENT_SECRET_FILE?",
+        ),
+    ] {
+        let message = read(FILE, &[variable], &[]).map(drop).unwrap_err();
+        assert!(message.contains(expected), "{message}");
+        read(FILE, &[variable], &["--client-secret-file", "s"]).unwrap();
+        read(format!("{FILE}client-secret-file = 's'"), &[variable], &[]).unwrap();
+    }
+}
+
+#[test]
 fn template_with_defaults_uncommented_changes_nothing() {
     let template = template(&serve());
     let (_, sections) = template.split_once("[node]\n").unwrap();
