@@ -111,7 +111,11 @@ impl Lifecycle {
         let saved = directory.load_origin()?;
         let mut origin = match saved.clone() {
             Some(saved) if !join::is_unfinished(&saved, &directory).await => saved,
-            None if !settings.initial.clone()?.joins => Origin::from_flags(settings)?,
+            None if !settings.initial.clone()?.joins => {
+                let origin = Origin::from_flags(settings)?;
+                quorate::internal::check_cluster_name(&origin.cluster)?;
+                origin
+            }
             unfinished => join::learn_origin(settings, unfinished, &directory, &protocol).await?,
         };
         if !settings.recovery.forces_new_cluster {

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use quorate_tests::ports::free_ports;
-use quorate_tests::process::run_to_end;
+use quorate_tests::process::{output_of, run_to_end};
 use serde_json::Value;
 
 use super::processes::{EtcdCluster, PROGRAM};
@@ -51,6 +51,18 @@ fn json_log_by_flag_or_variable_has_warnings_and_errors() {
             );
         }
     }
+}
+
+#[test]
+fn token_of_new_cluster_with_control_character_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let [client, peer] = free_ports();
+    let mut command = Command::new(PROGRAM);
+    command.args(["--name=a", "--initial-cluster-token=a\nb"]);
+    command.arg(format!("--listen-client-urls=127.0.0.1:{client}"));
+    command.arg(format!("--listen-peer-urls=127.0.0.1:{peer}"));
+    let log = output_of(command.current_dir(directory.path())).unwrap_err();
+    assert!(log.contains("has a control character"), "{log}");
 }
 
 /// The restart also shows that the owner of the log is recognized, however IDs are shown.
