@@ -165,7 +165,7 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     let mut termination = Termination::new()?;
     let reloader = Reloader::default();
     reloader.reload_on_sighup()?;
-    let access = options
+    let mut access = options
         .secrets
         .client_access(&reloader)?
         .insecure(options.insecure);
@@ -186,7 +186,9 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
         .with_peers(options.id, &options.peers)
         .insecure(options.insecure);
     if let Some(file) = &options.secrets.peer {
-        transport = transport.with_secret(reloader.load_secret("--peer-secret-file", file)?);
+        let secret = reloader.load_secret("--peer-secret-file", file)?;
+        access = access.members_secret(&secret);
+        transport = transport.with_secret(secret);
     }
     let host = Host::builder(CLUSTER, options.id)
         .engine::<E>()

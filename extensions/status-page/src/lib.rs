@@ -61,7 +61,7 @@ pub use server::StatusPage;
 /// Items that only quorate's own crates use. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::password::parse_authorization;
+    pub use crate::password::{fingerprints, parse_authorization};
 }
 
 /// Runs the examples of the README as doctests.

@@ -11,7 +11,7 @@ use hyper::Request;
 use hyper::header::AUTHORIZATION;
 use quorate_lock::lock;
 use quorate_net::LogThrottle;
-use quorate_net::internal::{PasswordFile, PasswordFormat, PasswordList};
+use quorate_net::internal::{Fingerprints, PasswordFile, PasswordFormat, PasswordList};
 
 /// The password of a status page.
 ///
@@ -39,14 +39,13 @@ impl PagePassword {
 
     /// Reads the password from a file. Surrounding white space and the file's text encoding do not
     /// matter. Each further line that begins with `accept:` adds a password, so that the password
-    /// can be rotated. Any other line, such as a comment, is part of the password, and causes a
-    /// warning.
+    /// can be rotated. Any other line is part of the password, and causes a warning.
     ///
     /// Clones share the passwords: keep a clone to [`reload`](Self::reload) them.
     ///
     /// # Errors
     /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the
-    /// file holds no password.
+    /// file holds no password, or a line of its text begins with `#`.
     pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_owned();
         let file = PasswordFile {
@@ -87,6 +86,11 @@ impl PagePassword {
     fn matches(&self, given: &[u8]) -> bool {
         !given.is_empty() && (self.is_right)(given)
     }
+}
+
+/// Returns the fingerprints of a password from a file.
+pub fn fingerprints(password: &PagePassword) -> Option<Fingerprints> {
+    password.from_file.as_ref().map(PasswordList::fingerprints)
 }
 
 impl fmt::Debug for PagePassword {

@@ -1,7 +1,8 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use crate::auth::{
-    Changes, Grant, Guarded, PasswordFile, PasswordFormat, PasswordList, ReloadFailures, Revocation,
+    Changes, Fingerprints, Grant, Guarded, PasswordFile, PasswordFormat, PasswordList, Ranking,
+    ReloadFailures, Revocation,
 };
 pub use crate::budget::{
     LoadShedder, MemoryShares, RequestBudget, RequestCharge, RequestPermit, ResponseBudget,

@@ -177,7 +177,7 @@ impl RedisPorts {
             Some((address, tls)) => Some((reserve(address).await?, tls)),
             None => None,
         };
-        let member = member.start(&State::in_memory(Store::default)).await?;
+        let member = Box::pin(member.start(&State::in_memory(Store::default))).await?;
         let node = member.node().clone();
         let listener = listen(socket)?;
         let encrypted =

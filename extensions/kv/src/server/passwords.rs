@@ -112,20 +112,25 @@ pub(crate) struct Passwords {
 }
 
 impl Passwords {
-    /// Adds the password files to `reloader`.
+    /// Adds the passwords to `reloader`.
     pub(crate) fn add_to(&self, reloader: &Reloader) {
-        let options = [
-            "--requirepass-file",
-            "--adminpass-file",
-            "--http-password-file",
-        ];
-        for (accepted, option) in [&self.default, &self.admin, &self.page]
-            .into_iter()
-            .zip(options)
-        {
-            let Some(passwords) = accepted.clone().filter(PasswordList::has_file) else {
+        let of_default = if self.admin.is_some() {
+            Permission::Write
+        } else {
+            Permission::Administer
+        };
+        for (accepted, option, permission) in [
+            (&self.default, "--requirepass-file", of_default),
+            (&self.admin, "--adminpass-file", Permission::Administer),
+            (&self.page, "--http-password-file", Permission::Read),
+        ] {
+            let Some(passwords) = accepted.clone() else {
                 continue;
             };
+            reloader.rank(permission, passwords.fingerprints());
+            if !passwords.has_file() {
+                continue;
+            }
             reloader.add(option, move || {
                 passwords.reload().map_err(|error| error.to_string())?;
                 Ok(format!(

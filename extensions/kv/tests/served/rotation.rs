@@ -251,6 +251,46 @@ fn failed_reload_keeps_credentials_and_is_problem_until_corrected() {
 }
 
 #[test]
+fn reload_that_gives_credential_two_permissions_keeps_credentials() {
+    let mut machines = Machines::new(1);
+    machines.start(0, &[]);
+    machines.write(0, "old");
+    for (option, file, copied) in [
+        ("--client-read-secret-file", "read", "admin"),
+        ("--client-admin-secret-file", "admin", "write"),
+        ("--client-secret-file", "write", "members"),
+        ("--adminpass-file", "adminpass", "password"),
+        ("--requirepass-file", "password", "page"),
+    ] {
+        machines.write_secrets(0, "old", None);
+        machines.files(0).write(file, secret(copied, "old"));
+        machines.reload(0);
+        let log = machines
+            .cluster
+            .process(0)
+            .wait_for_log(&format!("for {option}: "));
+        assert!(log.contains("give each permission its own"), "{log}");
+        machines.assert_accepts(0, "old", true);
+    }
+}
+
+#[test]
+fn start_refuses_comment_and_secret_of_members_for_readers() {
+    for (file, content, cause) in [
+        ("members", "# put the secret here".to_owned(), "no comments"),
+        ("page", "# for Prometheus\nsesame".to_owned(), "no comments"),
+        ("password", "#sesame".to_owned(), "no comments"),
+        ("read", secret("members", "old"), "would also let clients"),
+    ] {
+        let mut machines = Machines::new(1);
+        machines.files(0).write(file, content);
+        machines.start(0, &[]);
+        machines.wait_for_log(0, cause);
+        assert!(!machines.cluster.process(0).wait().success());
+    }
+}
+
+#[test]
 fn sighup_before_bootstrap_reloads_gossip_key() {
     let mut machines = Machines::new(3);
     machines.start(0, &[]);

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate::client::{ClientAccess, Permission};
+use quorate_net::internal::Fingerprints;
 use quorate_program::Explanation;
 
 use crate::credentials::reload::Reloader;
@@ -70,7 +71,9 @@ impl ClientSecretOptions {
         }
         for (permission, option, file) in files {
             if let Some(file) = file {
-                access = access.secret(permission, reloader.load_secret(option, file)?);
+                let secret = reloader.load_secret(option, file)?;
+                reloader.rank(permission, Fingerprints::of(&secret));
+                access = access.secret(permission, secret);
             }
             let mut sufficient = files.iter().filter(|(granted, ..)| *granted >= permission);
             let name = match sufficient.find(|(.., file)| file.is_some()) {
@@ -79,13 +82,20 @@ impl ClientSecretOptions {
             };
             access = access.credential_name(permission, name);
         }
-        if let Some([Permission::Read, higher]) = access.shared_secret() {
-            let cause =
-                format!("the secret of --client-read-secret-file would also let clients {higher}");
-            return Err(Explanation::new(cause).with_remedy("give each permission its own secret"));
-        }
+        refuse_shared_read_secret(&access)?;
         Ok(access)
     }
+}
+
+/// Fails if the readers' secret has a higher permission too. Any other shared secret is only a
+/// health problem, because a cluster with a single secret for everything must still start.
+pub(crate) fn refuse_shared_read_secret(access: &ClientAccess) -> Result<(), Explanation> {
+    let Some([Permission::Read, higher]) = access.shared_secret() else {
+        return Ok(());
+    };
+    let cause = format!("the secret of --client-read-secret-file would also let clients {higher}");
+    Err(Explanation::new(cause)
+        .with_remedy("give each permission its own secret, and the members another"))
 }
 
 #[cfg(test)]

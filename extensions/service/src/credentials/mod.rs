@@ -14,9 +14,11 @@ use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::health::Findings;
 #[cfg(feature = "tls")]
 use quorate::transport::{Tls, TransportError};
+use quorate_net::internal::Fingerprints;
 use quorate_program::Explanation;
 
 pub use self::client_secrets::ClientSecretOptions;
+pub(crate) use self::client_secrets::refuse_shared_read_secret;
 pub use self::reload::Reloader;
 use self::tls::ListenerTls;
 
@@ -89,6 +91,9 @@ impl CredentialOptions {
     pub fn load(&self, reloader: Reloader) -> Result<Credentials, Explanation> {
         let load = |path| reloader.load_secret("--secret-file", path);
         let secret = self.secret_file.as_deref().map(load).transpose()?;
+        if let Some(secret) = &secret {
+            reloader.rank(Permission::Administer, Fingerprints::of(secret));
+        }
         #[cfg(feature = "tls")]
         {
             let tls = self
@@ -223,8 +228,12 @@ impl Credentials {
         transport
     }
 
-    /// Adds TLS to `access`, if there is a certificate for clients.
-    pub fn secure_clients(&self, access: ClientAccess) -> ClientAccess {
+    /// Adds TLS to `access`, if there is a certificate for clients. Also tells it the members'
+    /// secret, which clients must not share.
+    pub fn secure_clients(&self, mut access: ClientAccess) -> ClientAccess {
+        if let Some(secret) = &self.secret {
+            access = access.members_secret(secret);
+        }
         match &self.client_tls {
             None => access,
             #[cfg(feature = "tls")]

@@ -5,8 +5,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use quorate::NodeId;
+use quorate::client::Permission;
 use quorate::health::{Condition, Findings, ProblemKind};
 use quorate_lock::lock;
+use quorate_net::internal::{Fingerprints, Ranking};
 use quorate_net::{Secret, printable};
 use quorate_program::{Explanation, signals};
 
@@ -26,6 +28,8 @@ struct Shared {
     /// The failures of the last reload. Separate from `credentials`, so that a health check never
     /// waits for a disk.
     failures: Mutex<Vec<Condition>>,
+    /// The secrets and the passwords of all ports.
+    ranking: Mutex<Ranking<Permission>>,
 }
 
 /// Reloads a credential. Returns the message for the operator.
@@ -46,6 +50,7 @@ impl Reloader {
             node: OnceLock::new(),
             credentials: Mutex::default(),
             failures: Mutex::default(),
+            ranking: Mutex::default(),
         }))
     }
 
@@ -72,6 +77,12 @@ impl Reloader {
             ))
         });
         Ok(loaded)
+    }
+
+    /// Keeps reloads from giving a secret of `credential` to another permission, on any port.
+    #[doc(hidden)]
+    pub fn rank(&self, permission: Permission, credential: Fingerprints) {
+        lock(&self.0.ranking).add(permission, credential);
     }
 
     /// Sets the node ID for later messages.

@@ -74,6 +74,7 @@ impl MemberSetup {
             program: quorate::internal::program_name(),
             planned_ports: Vec::new(),
         };
+        crate::credentials::refuse_shared_read_secret(&setup.access)?;
         setup.complete_addresses();
         Ok(setup)
     }

@@ -120,6 +120,9 @@ fn load(
     if let Some(path) = &options.http_password_file {
         let password = PagePassword::from_file(path).map_err(Explanation::new)?;
         configs.status_page.password = Some(password.clone());
+        if let Some(fingerprints) = quorate_status_page::internal::fingerprints(&password) {
+            reloader.rank(Permission::Read, fingerprints);
+        }
         reloader.add(PASSWORD_FLAG, move || {
             password.reload().map_err(|error| error.to_string())?;
             Ok(format!("{PASSWORD_FLAG} was read again"))

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
-use quorate_net::internal::{Changes, Exposure, Grant, Port, PortRule};
+use quorate_net::internal::{Changes, Exposure, Fingerprints, Grant, Port, PortRule, Ranking};
 use quorate_net::noise::{self, Accepted};
 use quorate_net::{ByteStream, Incoming, Key, RefusalLog, Secret, Socket};
 
@@ -41,6 +41,8 @@ use crate::server::tls::ListenerTls;
 #[derive(Clone, Debug)]
 pub struct ClientAccess {
     secrets: Vec<(Permission, Secret)>,
+    /// These secrets, and that of the members.
+    ranking: Ranking<Permission>,
     /// Permission of clients without credentials, if set explicitly.
     anonymous: Option<Permission>,
     pub(crate) refuses_old_clients: bool,
@@ -58,6 +60,7 @@ impl Default for ClientAccess {
     fn default() -> Self {
         Self {
             secrets: Vec::new(),
+            ranking: Ranking::default(),
             anonymous: None,
             refuses_old_clients: false,
             #[cfg(feature = "tls")]
@@ -76,10 +79,21 @@ const DEMANDS_TLS: &str = "it demands TLS; give the client the certificate of it
 impl ClientAccess {
     /// Grants `permission` to clients that know `secret`. Use a different secret for each
     /// permission. A permission can have several secrets. Keep a clone of `secret` to
-    /// [rotate](Secret#rotation) it without a restart.
+    /// [rotate](Secret#rotation) it without a restart. A reload fails if it adds a secret of
+    /// another permission.
     #[must_use]
     pub fn secret(mut self, permission: Permission, secret: Secret) -> Self {
+        self.ranking.add(permission, Fingerprints::of(&secret));
         self.secrets.push((permission, secret));
+        self
+    }
+
+    /// Names the secret of the transport, which clients that only read or write must not know. A
+    /// reload then fails if it would give them that secret. This admits no further client.
+    #[must_use]
+    pub fn members_secret(mut self, secret: &Secret) -> Self {
+        self.ranking
+            .add(Permission::Administer, Fingerprints::of(secret));
         self
     }
 
@@ -207,22 +221,10 @@ impl ClientAccess {
     }
 
     /// Returns a lower and a higher permission that accept the same secret, if any do. The clients
-    /// of the lower permission then have the higher permission.
+    /// of the lower permission then have the higher permission. The
+    /// [members' secret](Self::members_secret) counts as a secret that administers.
     pub fn shared_secret(&self) -> Option<[Permission; 2]> {
-        let pairs = self
-            .secrets
-            .iter()
-            .flat_map(|one| self.secrets.iter().map(move |other| (one, other)));
-        let shared = pairs.filter(|((lower, one), (higher, other))| {
-            lower < higher
-                && one
-                    .accepted_keys()
-                    .iter()
-                    .any(|key| other.accepted_keys().contains(key))
-        });
-        shared
-            .map(|((lower, _), (higher, _))| [*lower, *higher])
-            .min()
+        self.ranking.shared()
     }
 
     /// Returns whether every client that reaches the listener has `permission`.
@@ -430,16 +432,18 @@ mod tests {
     }
 
     #[test]
-    fn reload_that_gives_two_permissions_same_secret_is_problem() {
-        let [writers, operators] = [1, 2].map(|byte| Secret::new([byte; 32]).unwrap());
-        let access = ClientAccess::default()
-            .secret(Permission::Administer, operators.clone())
-            .secret(Permission::Write, writers);
-        for (further, problems) in [(3, 0), (1, 1)] {
-            operators.replace(&[2; 32], &[&[further; 32]]).unwrap();
+    fn secret_of_two_permissions_is_problem_at_start_and_refused_later() {
+        for (initial, is_shared) in [(2, false), (1, true)] {
+            let [writers, operators] = [1, initial].map(|byte| Secret::new([byte; 32]).unwrap());
+            let access = ClientAccess::default()
+                .secret(Permission::Administer, operators.clone())
+                .secret(Permission::Write, writers.clone());
+            writers.replace(&[3; 32], &[]).unwrap();
+            let replaced = operators.replace(&[4; 32], &[&[3; 32]]);
+            assert_eq!(replaced.is_ok(), is_shared, "{replaced:?}");
             let mut findings = Findings::default();
             access.check_health(&mut findings);
-            assert_eq!(findings.conditions.len(), problems);
+            assert_eq!(findings.conditions.len(), usize::from(is_shared));
         }
     }
 

@@ -11,7 +11,7 @@ use quorate_text::printable_path;
 use sha2::Sha256;
 
 use crate::auth::secret_file::{SecretFile, Secrets};
-use crate::auth::{Changes, Grant, saved, secret_list};
+use crate::auth::{Changes, Fingerprints, Grant, saved, secret_list};
 
 const EMPTY: &str = "it is empty; write the password into it";
 const NOT_TEXT: &str = "it is not text; save it as UTF-8";
@@ -25,6 +25,7 @@ const SEVERAL_LINES: &str = "it has more than one line of text; is it the right 
 pub struct PasswordList {
     file: Option<PasswordFile>,
     accepted: Arc<Mutex<Accepted>>,
+    fingerprints: Fingerprints,
     changes: Changes,
 }
 
@@ -70,6 +71,7 @@ impl PasswordList {
         };
         Self {
             file: None,
+            fingerprints: Fingerprints::new(None, iter::once(password.trim_ascii())),
             changes: Changes::default(),
             accepted: Arc::new(Mutex::new(accepted)),
         }
@@ -85,6 +87,7 @@ impl PasswordList {
             tracing::warn!("{}: {mistake}", printable_path(&file.path));
         }
         Ok(Self {
+            fingerprints: Fingerprints::new(Some(&file.path), passwords.all()),
             file: Some(file),
             changes: Changes::default(),
             accepted: Arc::new(Mutex::new(accepted)),
@@ -99,8 +102,8 @@ impl PasswordList {
     /// Reads the file again, if the passwords came from a file.
     ///
     /// # Errors
-    /// The errors of [`from_file`](Self::from_file), or a new password that looks like a mistake.
-    /// Nothing changes then.
+    /// The errors of [`from_file`](Self::from_file), or a new password that looks like a mistake, or
+    /// that has another permission. Nothing changes then.
     pub fn reload(&self) -> io::Result<()> {
         let Some(file) = &self.file else {
             return Ok(());
@@ -109,9 +112,16 @@ impl PasswordList {
         if let Some(mistake) = passwords.new_mistake(|password| self.matches(password)) {
             return Err(file.invalid(mistake));
         }
+        let recorded = self.fingerprints.replace(passwords.all());
+        recorded.map_err(|problem| file.invalid(&problem))?;
         *lock(&self.accepted) = reloaded;
         self.changes.announce();
         Ok(())
+    }
+
+    /// Returns the fingerprints of the passwords, which follow their reloads.
+    pub fn fingerprints(&self) -> Fingerprints {
+        self.fingerprints.clone()
     }
 
     /// Returns a grant that lasts while `given` is one of the passwords.
@@ -320,18 +330,20 @@ mod tests {
     }
 
     #[test]
-    fn comment_or_second_line_causes_one_warning() {
-        for content in ["# the page\nsesame\n", "sesame\nnext\n"] {
+    fn second_line_or_trailing_comment_causes_one_warning() {
+        for (content, warning) in [
+            ("sesame # the page\n", "no comment"),
+            (
+                "sesame\nnext\n",
+                "several lines are taken as a single secret",
+            ),
+        ] {
             let log = CapturedLog::start();
             let file = NamedTempFile::new().unwrap();
             fs::write(&file, content).unwrap();
             let list = PasswordList::from_file(describe(&file, Bytes)).unwrap();
             list.reload().unwrap();
-            assert_eq!(
-                log.count("several lines are taken as a single secret"),
-                1,
-                "{content:?}"
-            );
+            assert_eq!(log.count(warning), 1, "{content:?}");
         }
     }
 

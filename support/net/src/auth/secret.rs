@@ -1,8 +1,8 @@
 //! [`Secret`]: the shared secret of a cluster's members.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::{fmt, iter};
 
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_consensus_api::TransportError;
@@ -10,8 +10,8 @@ use quorate_lock::lock;
 use quorate_text::printable_path;
 use sha2::{Digest, Sha256};
 
-use crate::auth::Changes;
 use crate::auth::secret_file::{SecretFile, Secrets};
+use crate::auth::{Changes, Fingerprints};
 
 /// Minimum length of a secret. A shorter secret could be brute-forced from a recorded handshake.
 const SECRET_BYTES_MIN: usize = 16;
@@ -53,6 +53,7 @@ pub struct Secret(Arc<Shared>);
 struct Shared {
     file: Option<PathBuf>,
     keys: Mutex<Keys>,
+    fingerprints: Fingerprints,
     changes: Changes,
 }
 
@@ -84,7 +85,12 @@ impl Secret {
     /// # Errors
     /// If the secret is too short or too long.
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, TransportError> {
-        Ok(Self::with_keys(None, Keys::new(bytes.as_ref(), &[])?))
+        let bytes = bytes.as_ref();
+        Ok(Self::with_keys(
+            None,
+            Keys::new(bytes, &[])?,
+            iter::once(bytes),
+        ))
     }
 
     /// Reads the current secret and any [further secrets](Self#rotation) from a file. Leading and
@@ -92,19 +98,25 @@ impl Secret {
     /// with a byte order mark. The same text is the same secret in each of these encodings.
     ///
     /// # Errors
-    /// If the file cannot be read or holds no secret, or if all users of the machine can read it.
+    /// If the file cannot be read or holds no secret, if a line of its text begins with `#`, or if
+    /// all users of the machine can read it.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, TransportError> {
         let (keys, secrets) = Keys::read(path.as_ref())?;
         if let Some(mistake) = secrets.mistake() {
             tracing::warn!("{}: {mistake}", printable_path(path.as_ref()));
         }
-        Ok(Self::with_keys(Some(path.as_ref().to_owned()), keys))
+        Ok(Self::with_keys(Some(path.as_ref()), keys, secrets.all()))
     }
 
-    fn with_keys(file: Option<PathBuf>, keys: Keys) -> Self {
+    fn with_keys<'a>(
+        file: Option<&Path>,
+        keys: Keys,
+        secrets: impl Iterator<Item = &'a [u8]>,
+    ) -> Self {
         Self(Arc::new(Shared {
-            file,
+            file: file.map(Path::to_owned),
             keys: Mutex::new(keys),
+            fingerprints: Fingerprints::new(file, secrets),
             changes: Changes::default(),
         }))
     }
@@ -114,7 +126,8 @@ impl Secret {
     ///
     /// # Errors
     /// If the file is invalid, if a new secret looks like a mistake, such as a comment or a second
-    /// line, or if the secret came from memory. Nothing changes then.
+    /// line, if a port grants another permission to a new secret, or if the secret came from memory.
+    /// Nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
         let in_memory =
             || TransportError("the secret came from memory; replace it from there".to_owned());
@@ -122,25 +135,23 @@ impl Secret {
         let (keys, secrets) = Keys::read(path)?;
         let accepted = self.accepted_keys();
         let is_accepted = |secret: &[u8]| Key::new(secret).is_ok_and(|key| accepted.contains(&key));
-        if let Some(mistake) = secrets.new_mistake(is_accepted) {
-            return Err(TransportError(format!(
-                "{}: {mistake}",
-                printable_path(path)
-            )));
-        }
-        self.install(keys);
-        Ok(())
+        let installed = match secrets.new_mistake(is_accepted) {
+            Some(mistake) => Err(mistake.to_owned()),
+            None => self.install(keys, secrets.all()),
+        };
+        installed.map_err(|problem| TransportError(format!("{}: {problem}", printable_path(path))))
     }
 
     /// Replaces the current secret and the further accepted secrets from memory, like
     /// [`reload`](Self::reload).
     ///
     /// # Errors
-    /// If a secret is too short or too long, or there are more than seven further secrets; nothing
-    /// changes then.
+    /// If a secret is too short or too long, if there are more than seven further secrets, or if a
+    /// port grants another permission to a new secret. Nothing changes then.
     pub fn replace(&self, current: &[u8], further: &[&[u8]]) -> Result<(), TransportError> {
-        self.install(Keys::new(current, further)?);
-        Ok(())
+        let secrets = iter::once(current).chain(further.iter().copied());
+        self.install(Keys::new(current, further)?, secrets)
+            .map_err(TransportError)
     }
 
     /// Returns the number of accepted secrets, including the current secret.
@@ -191,11 +202,21 @@ impl Secret {
         &self.0.changes
     }
 
-    fn install(&self, keys: Keys) {
+    pub(crate) fn fingerprints(&self) -> &Fingerprints {
+        &self.0.fingerprints
+    }
+
+    fn install<'a>(
+        &self,
+        keys: Keys,
+        secrets: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), String> {
+        self.0.fingerprints.replace(secrets)?;
         let previous = std::mem::replace(&mut *self.keys(), keys.clone());
         if previous != keys {
             self.0.changes.announce();
         }
+        Ok(())
     }
 
     fn keys(&self) -> MutexGuard<'_, Keys> {
@@ -405,14 +426,6 @@ mod tests {
         assert_eq!(shown, "Secret(..) Key(..)");
     }
 
-    fn keys_of(content: &[u8]) -> Keys {
-        Keys::parse(&SecretFile {
-            bytes: content.to_vec(),
-        })
-        .unwrap()
-        .0
-    }
-
     fn accepts(called: &Secret, caller: &[u8]) -> bool {
         called
             .verify(
@@ -464,7 +477,7 @@ mod tests {
     #[test]
     fn secret_of_several_lines_stays_single_and_can_be_rotated() {
         let lines = "0123456789abcdef\nfedcba9876543210";
-        let parsed = |content: &[u8]| Secret::with_keys(None, keys_of(content));
+        let parsed = |content: &[u8]| from_content(content).unwrap();
         let single = parsed(lines.as_bytes());
         assert!(accepts(&single, lines.as_bytes()) && !accepts(&single, b"0123456789abcdef"));
         for saved in encodings(&format!("the newest secret\r\naccept: {lines}\r\n")) {
@@ -565,6 +578,22 @@ mod tests {
     }
 
     #[test]
+    fn comment_is_refused_at_start_in_any_encoding_but_not_in_binary_file() {
+        for content in [
+            "# put the secret here",
+            "# of the members\n0123456789abcdef",
+            "0123456789abcdef\r\n  #accept: fedcba9876543210",
+            "0123456789abcdef\naccept: # none at the moment",
+        ] {
+            for saved in encodings(content) {
+                let error = from_content(&saved).unwrap_err().0;
+                assert!(error.contains("no comments"), "{content}: {error}");
+            }
+        }
+        from_content(b"#\x80\n#0123456789abcdef").unwrap();
+    }
+
+    #[test]
     fn reload_that_looks_like_mistake_keeps_secrets() {
         let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(16));
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -576,6 +605,7 @@ mod tests {
             (format!("{a}\naccept: {b}\n# accept: {c}\n"), "no comment"),
             (format!("# {a}\naccept: {b}\n"), "no comment"),
             (format!("{a} # current\n"), "no comment"),
+            ("a brand-new secret # next\n".to_owned(), "no comment"),
             ("# disabled until further notice\n".to_owned(), "no comment"),
             (format!("-----BEGIN CERTIFICATE-----\n{a}\n"), "others know"),
             (format!("{a}\n{b}\n"), "several lines"),

@@ -9,9 +9,8 @@ use quorate_text::printable_path;
 use crate::auth::file_mode::require_private;
 use crate::auth::{saved, secret_list};
 
-/// The mistake of a new secret that begins with `#`, or of an accepted secret with `#` after it.
-const COMMENT: &str =
-    "`#` begins no comment, and would become part of a secret; delete the text instead";
+/// The problem of a text file in which a line or a secret begins with `#`.
+const COMMENTED_LINE: &str = "a line or a secret begins with `#`, and this file has no comments; delete that line. If it belongs to a secret in use, first rotate that secret";
 
 /// The content of a file with the syntax of [`secret_list`].
 pub(crate) struct SecretFile {
@@ -56,7 +55,12 @@ impl SecretFile {
                 "it looks like UTF-16 without a byte order mark; save it as UTF-8",
             ));
         }
-        Ok(Self { bytes })
+        let file = Self { bytes };
+        // A comment is no secret: others may know it, or it disables a secret that has leaked.
+        if file.secrets().all().any(has_comment) {
+            return Err(unreadable(io::ErrorKind::InvalidData, COMMENTED_LINE));
+        }
+        Ok(file)
     }
 
     /// Returns the secrets. The encoding of a text file does not matter, and a binary file is valid
@@ -109,13 +113,19 @@ impl Secrets {
         let mut added = self.all().filter(|secret| !is_accepted(secret));
         added.find_map(|secret| {
             let mut parts = secret.split(|byte| *byte == b'#');
-            if secret.starts_with(b"#") || parts.any(|part| is_accepted(part.trim_ascii())) {
-                Some(COMMENT)
+            if parts.any(|part| is_accepted(part.trim_ascii())) {
+                Some(secret_list::TRAILING_COMMENT)
             } else {
                 secret_list::suspected_mistake(secret)
             }
         })
     }
+}
+
+/// Returns whether `secret` is text with a line that begins with `#`.
+fn has_comment(secret: &[u8]) -> bool {
+    let is_comment = |line: &str| line.trim_start().starts_with('#');
+    str::from_utf8(secret).is_ok_and(|text| text.lines().any(is_comment))
 }
 
 /// Returns whether `bytes` are a PEM file without a private key.

@@ -10,6 +10,9 @@
 
 /// The word that begins each further secret.
 const MARKER: &[u8] = b"accept:";
+/// The mistake of a secret that is followed by `#` in its line.
+pub(crate) const TRAILING_COMMENT: &str =
+    "`#` begins no comment, and is taken as part of a secret; delete the text instead";
 
 /// Splits the content of a file into the current secret and the further secrets. The parts keep
 /// their white space.
@@ -40,11 +43,8 @@ pub fn split(content: &[u8]) -> (&[u8], Vec<&[u8]>) {
 pub fn suspected_mistake(secret: &[u8]) -> Option<&'static str> {
     let secret = secret.trim_ascii();
     let is_text = str::from_utf8(secret).is_ok();
-    let mut later_lines = secret.split(|byte| *byte == b'\n').skip(1);
-    if is_text && later_lines.any(|line| line.trim_ascii().starts_with(b"#")) {
-        Some(
-            "a line that begins with `#` is no comment, and is taken as part of a secret; delete that line",
-        )
+    if is_text && secret.windows(3).any(|signs| signs == b" # ") {
+        Some(TRAILING_COMMENT)
     } else if secret
         .windows(MARKER.len())
         .any(|word| word.eq_ignore_ascii_case(MARKER))
