@@ -11,6 +11,7 @@ use quorate::machine::{Json, Payload, SerdePayload};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
 use quorate_service::Service;
 use quorate_service::axum::Router;
+use quorate_service::axum::extract::Request;
 use quorate_service::axum::routing::any;
 use quorate_tests::files::write_private;
 use quorate_tests::ports::free_ports;
@@ -24,7 +25,7 @@ const WORDS: &str = "SERVICE_TEST_WORDS";
 /// The first secret of the clients.
 pub(crate) const SECRET: &str = "the-first-secret-of-the-clients";
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(PartialEq, Debug, Serialize, Deserialize)]
 enum Tree {
     Leaf,
     Not(Box<Tree>),
@@ -75,7 +76,7 @@ fn child_process_runs_its_command() {
 }
 
 fn run<P: SerdePayload + Debug>(words: &[&str]) -> ExitCode {
-    let endless = async |request: quorate_service::axum::extract::Request| {
+    let endless = async |request: Request| {
         println!("the route runs for {}", request.method());
         pending::<()>().await;
     };
