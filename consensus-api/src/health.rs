@@ -116,7 +116,8 @@ problem_kinds! {
     TimerLoop = "timer_loop",
     /// A member has a certificate, but still accepts members without TLS.
     TlsOptional = "tls_optional",
-    /// The operator has let a port serve other machines without a credential.
+    /// The operator has let a port serve other machines without a credential, or has given the same
+    /// secret to two permissions.
     Insecure = "insecure",
     /// An archive has missed entries, so some states within its retention cannot be restored.
     ArchiveGap = "archive_gap",

@@ -127,6 +127,7 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     /// Runs until every handle is dropped, or a component fails or panics. Requests in progress
     /// then fail with [`RegisterError::Stopped`].
     pub(crate) async fn run(mut self) {
+        self.core.mark_release(&mut self.effects);
         let stop = poll_fn(|cx| {
             let polled = caught(|| self.poll(cx));
             polled.unwrap_or_else(|message| {

@@ -15,7 +15,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_consensus_api::{After, Effects, Generation, MessageError, NodeId, StoreId, Time};
+use quorate_consensus_api::{
+    After, Effects, Generation, Index, LogSummary, MessageError, NodeId, StoreId, Time,
+};
 use quorate_mutation::mutated;
 
 use super::rejoin::TransferProgress;
@@ -72,10 +74,11 @@ impl Admission {
     /// and votes at once.
     pub(super) fn of(
         store: StoreId,
-        hard_state: Option<&Bytes>,
+        summary: &LogSummary,
         now: Time,
         warn_at: Time,
     ) -> Result<Self, MessageError> {
+        let hard_state = summary.hard_state.as_ref();
         let (stage, rejoin_number) = match hard_state.cloned() {
             None if store == StoreId::default() => (Stage::Member, 0),
             None => (Stage::Discovering(BTreeMap::new()), 0),
@@ -86,7 +89,11 @@ impl Admission {
                 _ => return Err(MessageError("the admission of this disk cannot be read")),
             },
         };
-        let is_old = hard_state.is_some_and(|it| it.get(STAGE_BYTES) != Some(&NO_OLD_MEMBERS));
+        let is_old = match hard_state {
+            Some(state) => state.get(STAGE_BYTES) != Some(&NO_OLD_MEMBERS),
+            // Release 0.1.3 writes no hard state to a disk without an id.
+            None => store == StoreId::default() && summary.last() > Index::ZERO,
+        };
         let refused = BTreeMap::new();
         let warnings = Vec::new();
         Ok(Self {
@@ -326,5 +333,24 @@ impl Registers {
     /// Persists the stage of this disk.
     pub(super) fn write_stage(&self, effects: &mut Effects<Message>) {
         effects.write_hard_state(self.admission.encoded_stage());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_without_id_is_old_only_if_its_journal_has_no_mark() {
+        let of = |summary: &LogSummary| {
+            Admission::of(StoreId::default(), summary, Time::ZERO, Time::ZERO).unwrap()
+        };
+        let mut summary = LogSummary::default();
+        let empty = of(&summary);
+        assert!(empty.upgraded.is_none());
+        summary.compacted = Index(1);
+        assert!(of(&summary).upgraded.is_some());
+        summary.hard_state = Some(empty.encoded_stage());
+        assert!(of(&summary).upgraded.is_none() && of(&summary).can_vote());
     }
 }

@@ -164,12 +164,7 @@ impl Registers {
         if let Some(mark) = &summary.snapshot {
             membership = membership.with_member_info_of(&mark.membership);
         }
-        let admission = Admission::of(
-            store,
-            summary.hard_state.as_ref(),
-            now,
-            now + timeouts.deadline,
-        )?;
+        let admission = Admission::of(store, summary, now, now + timeouts.deadline)?;
         let mut prng = Prng::of(seed, node);
         let last_read_id = prng.roll();
         Ok(Self {

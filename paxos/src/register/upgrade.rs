@@ -6,7 +6,7 @@
 //! unless a member reports otherwise before the disk is first written.
 
 use bytes::Bytes;
-use quorate_consensus_api::{Effects, NodeId};
+use quorate_consensus_api::{Effects, NodeId, StoreId};
 
 use super::admission::Stage;
 use super::{Body, Message, Registers};
@@ -39,6 +39,14 @@ impl Registers {
         match self.admission.upgraded {
             Some(_) => Release::Upgrading,
             None => Release::Current,
+        }
+    }
+
+    /// Marks a disk without an id, whose admission writes nothing, so that a restart does not take
+    /// its journal for one of release 0.1.3. Call it before any other input.
+    pub fn mark_release(&self, effects: &mut Effects<Message>) {
+        if self.admission.store == StoreId::default() && self.release() == Release::Current {
+            self.write_stage(effects);
         }
     }
 

@@ -123,11 +123,14 @@ impl Variables {
             }
             let is_misplaced = |name: &&String| {
                 let name = normalized(name);
-                match stem(&words(&name)).strip_suffix(credential) {
-                    Some(["QUORATE"]) => !OF_CLIENTS.contains(&credential),
-                    Some(other) => is_misspelt_program(other, &program),
-                    None => false,
+                let name = words(&name);
+                if stem(&name).strip_suffix(credential) == Some(&["QUORATE"]) {
+                    return !OF_CLIENTS.contains(&credential);
                 }
+                // With a second difference, as in `SESSION_SECRET` for the program `sessions`, the
+                // variable probably belongs to another program.
+                name.strip_suffix(&whole[program.len()..])
+                    .is_some_and(|other| is_misspelt_program(other, &program))
             };
             if let Some(name) = self.set.keys().find(is_misplaced) {
                 return Err(near_miss(name, setting));
@@ -419,6 +422,7 @@ mod tests {
             ("ORDERS", "OAUTH_CLIENT_SECRET"),
             ("ORDERS", "CLIENT_SECRET"),
             ("ORDERS", "ORDER_ID"),
+            ("SESSIONS", "SESSION_SECRET"),
             ("ORDERS", "ORDER_SERVICE_PORT"),
             ("ORDERS", "ORDERS2_SECRET_FILE"),
             ("SHARD1", "SHARD2_SECRET_FILE"),

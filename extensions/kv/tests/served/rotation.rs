@@ -275,6 +275,18 @@ fn reload_that_gives_credential_two_permissions_keeps_credentials() {
 }
 
 #[test]
+fn password_of_page_that_also_administers_is_problem_that_blocks_nothing() {
+    let mut machines = Machines::new(1);
+    machines.files(0).write("page", secret("admin", "old"));
+    machines.start(0, &[]);
+    machines.write(0, "old");
+    let run = |words| machines.quorate(0, "client", &secret("admin", "old"), words);
+    run(&["wait"]).unwrap();
+    let status = run(&["status"]).unwrap();
+    assert!(status.contains("a secret that should only let"), "{status}");
+}
+
+#[test]
 fn start_refuses_comment_and_secret_of_members_for_readers() {
     for (file, content, cause) in [
         ("members", "# put the secret here".to_owned(), "no comments"),

@@ -90,11 +90,12 @@ impl Reloader {
         self.0.node.get_or_init(|| node);
     }
 
-    /// Adds the failures of the last reload to a health check.
+    /// Adds the failures of the last reload, and any secret with two permissions, to a health check.
     pub(crate) fn check_health(&self, findings: &mut Findings) {
         findings
             .conditions
             .extend_from_slice(&lock(&self.0.failures));
+        lock(&self.0.ranking).check_health(findings);
     }
 
     /// Spawns a task that reloads all credentials on every SIGHUP. Fails if the signal handler

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
+use quorate_consensus_api::health::{Condition, Findings};
 use quorate_net::internal::{Changes, Exposure, Fingerprints, Grant, Port, PortRule, Ranking};
 use quorate_net::noise::{self, Accepted};
 use quorate_net::{ByteStream, Incoming, Key, RefusalLog, Secret, Socket};
@@ -209,15 +209,7 @@ impl ClientAccess {
         if let Some(tls) = &self.tls {
             tls.check_health(findings);
         }
-        if let Some([lower, higher]) = self.shared_secret() {
-            let cause =
-                format!("a secret that should only let clients {lower} also lets them {higher}");
-            let remedy =
-                "give each permission its own secret, or remove the lower permission's secret";
-            findings
-                .conditions
-                .push(Condition::warning(ProblemKind::Other, cause, remedy).subject("secrets"));
-        }
+        self.ranking.check_health(findings);
     }
 
     /// Returns a lower and a higher permission that accept the same secret, if any do. The clients

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 
+use quorate_consensus_api::health::{Condition, Findings, ProblemKind};
 use quorate_lock::lock;
 use quorate_text::printable_path;
 use sha2::{Digest, Sha256};
@@ -58,6 +59,23 @@ impl<P: Copy + Ord> Ranking<P> {
             sharing.map(move |(higher, _)| [*lower, *higher])
         });
         pairs.min()
+    }
+
+    /// Adds a [shared](Self::shared) secret to a health check, unless another ranking has added it.
+    pub fn check_health(&self, findings: &mut Findings)
+    where
+        P: fmt::Display,
+    {
+        let Some([lower, higher]) = self.shared() else {
+            return;
+        };
+        let cause =
+            format!("a secret that should only let clients {lower} also lets them {higher}");
+        let remedy = "give each permission its own secret, or remove the lower permission's secret";
+        let problem = Condition::warning(ProblemKind::Insecure, cause, remedy).subject("secrets");
+        if !findings.conditions.contains(&problem) {
+            findings.conditions.push(problem);
+        }
     }
 }
 
