@@ -91,6 +91,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-client",
             "quorate-consensus-api",
             "quorate-durable",
+            "quorate-net",
             "quorate-node",
         ],
         &["quorate-storage-file", "quorate-testkit"],

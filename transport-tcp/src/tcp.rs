@@ -98,7 +98,7 @@ impl Tcp {
             .filter(|(peer, _)| *peer != me)
             .map(|(_, address)| address);
         let listener = match listen_address::resolve(&own_address, others).await {
-            Ok(addresses) => TcpListener::bind(&addresses[..]).await,
+            Ok(addresses) => quorate_net::listen(&addresses[..]).await,
             Err(error) => Err(error),
         };
         Ok(Listener::new(listener, address)?.with_peers(me, peers))
@@ -114,8 +114,8 @@ impl Tcp {
     ) -> Result<Listener, TransportError> {
         let name = address.to_string();
         let listener = match name.parse::<Address>() {
-            Ok(address) => TcpListener::bind(address.to_string()).await,
-            Err(problem) => TcpListener::bind(address)
+            Ok(address) => quorate_net::listen(address.to_string()).await,
+            Err(problem) => quorate_net::listen(address)
                 .await
                 .map_err(|_| io::Error::other(problem)),
         };

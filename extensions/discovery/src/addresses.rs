@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use quorate_consensus_api::Address;
-use tokio::net::{UdpSocket, lookup_host};
+use tokio::net::lookup_host;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -131,7 +131,7 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
         let addresses = resolve(seed, local).await;
         are_all_known &= !addresses.is_empty();
         for seed in addresses {
-            let socket = UdpSocket::bind((local.ip(), 0)).await.ok()?;
+            let socket = quorate_net::bind_udp((local.ip(), 0)).await.ok()?;
             // Connecting a UDP socket only selects the route.
             if socket.connect(seed).await.is_ok()
                 && let Ok(own) = socket.local_addr()

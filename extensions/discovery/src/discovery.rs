@@ -13,7 +13,6 @@ use quorate_net::internal::{Exposure, Port, PortRule};
 use quorate_node::Node;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
-use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
@@ -108,7 +107,7 @@ impl DiscoveryConfig {
                 "cannot receive datagrams at {listen}: {error}; check whether another process uses the port"
             ))
         };
-        let socket = UdpSocket::bind(listen.to_string())
+        let socket = quorate_net::bind_udp(listen.to_string())
             .await
             .map_err(bind_error)?;
         let local = socket.local_addr().map_err(bind_error)?;

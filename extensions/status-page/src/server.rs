@@ -144,7 +144,7 @@ async fn bind(
     config
         .check()
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let listener = TcpListener::bind(address).await?;
+    let listener = quorate_net::listen(address).await?;
     let address = listener.local_addr()?;
     let open_port = match config.rule().admit(&config.port(address)) {
         Ok(open_port) => open_port,

@@ -10,7 +10,7 @@
 //! | `noise` | encryption with a secret | [`noise::Initiator`], [`noise::respond`] |
 //! | `tls` (feature `tls`) | certificates, their reload, and the handshake | `Reloadable`, `AcceptPolicy` |
 //! | `dial` | outbound connections | [`Dialer`], [`Resolver`] |
-//! | `port` | inbound connections | [`Incoming`], `AcceptLoop`, `PortRule`, [`RefusalLog`] |
+//! | `port` | inbound connections | [`listen`], [`Incoming`], `AcceptLoop`, `PortRule`, [`RefusalLog`] |
 //! | `budget` | the memory and the load of a port's clients | `RequestBudget`, `ResponseBudget`, `LoadShedder` |
 //! | `http` (feature `http`) | HTTP with limits | `serve_port`, `serve_connection`, `SiteRule` |
 //!
@@ -39,7 +39,7 @@ pub use auth::{Key, PROOF_BYTES, Secret, Side, saved, secret_list};
 pub use byte_stream::ByteStream;
 pub use dial::{Dialer, Resolver, SharedDialer, SystemResolver, TcpDialer};
 pub use log_throttle::LogThrottle;
-pub use port::{Incoming, IncomingSender, RefusalLog};
+pub use port::{Incoming, IncomingSender, RefusalLog, ReservedPort, bind_udp, listen};
 #[doc(inline)]
 pub use quorate_text::printable;
 pub use socket::{Reader, Socket, Writer};

@@ -37,9 +37,9 @@
 //! Every parser ignores surrounding whitespace, and its error shows an accepted form.
 //! [`memory_limit_bytes`] returns the memory limit of the process, and `usage` has its resource
 //! usage. [`replay`] has the flags of the commands that replay a history, `signals` has the handlers
-//! of signals, and `systemd` notifies the service manager. [`variables`] refuses an environment
-//! variable that is nearly a setting. `credentials` is the command that creates secrets and
-//! certificates.
+//! of signals, `life_cycle` starts and stops a server, and `systemd` notifies the service manager.
+//! [`variables`] refuses an environment variable that is nearly a setting. `credentials` is the
+//! command that creates secrets and certificates.
 
 pub mod address;
 pub mod command_line;
@@ -49,6 +49,8 @@ mod decimal;
 pub mod duration;
 mod exit_message;
 mod id;
+#[cfg(all(unix, feature = "signals"))]
+pub mod life_cycle;
 pub mod list;
 mod logging;
 pub mod name;

@@ -1,7 +1,46 @@
 //! [`Termination`]: the signals that stop a program, and the signal that reloads its files.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{io, process, thread};
+
 use quorate_consensus_api::internal::Explanation;
+use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Whether a [`Termination`] has taken over SIGINT and SIGTERM.
+static IS_HANDLED: AtomicBool = AtomicBool::new(false);
+
+/// Makes SIGINT and SIGTERM end the process until a [`Termination`] takes them over. Call it first
+/// in `main`.
+///
+/// That is the default of every process but PID 1, the first process of a container, which ignores
+/// a signal that has no handler. PID 1 exits with 128 plus the signal's number.
+pub fn exit_by_default() {
+    if process::id() == 1
+        && let Err(error) = spawn_default_handler()
+    {
+        let warning = Explanation::new(format!("signals may be ignored: {error}"));
+        crate::print_error("warning", &warning);
+    }
+}
+
+/// The handler has its own thread, because a command may block all others.
+fn spawn_default_handler() -> io::Result<()> {
+    let runtime = Builder::new_current_thread().enable_io().build()?;
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let _context = runtime.enter();
+        let mut signals = signal(kind)?;
+        runtime.spawn(async move {
+            signals.recv().await;
+            if !IS_HANDLED.load(Ordering::SeqCst) {
+                process::exit(128 + kind.as_raw_value());
+            }
+        });
+    }
+    let wait = move || runtime.block_on(std::future::pending::<()>());
+    let thread = thread::Builder::new().name("signals".to_owned());
+    thread.spawn(wait).map(drop)
+}
 
 /// The handlers of SIGINT (Ctrl-C) and SIGTERM.
 #[derive(Debug)]
@@ -10,10 +49,12 @@ pub struct Termination([Signal; 2]);
 impl Termination {
     /// Installs the handlers. From then on, these signals no longer end the process by themselves.
     pub fn new() -> Result<Self, Explanation> {
-        Ok(Self([
+        let handlers = [
             handler(SignalKind::interrupt())?,
             handler(SignalKind::terminate())?,
-        ]))
+        ];
+        IS_HANDLED.store(true, Ordering::SeqCst);
+        Ok(Self(handlers))
     }
 
     /// Waits for the next signal.

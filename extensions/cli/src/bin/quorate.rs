@@ -5,5 +5,6 @@ use std::process::ExitCode;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
+    quorate_program::signals::exit_by_default();
     quorate_cli::internal::parse_and_run(env::args_os().collect()).await
 }

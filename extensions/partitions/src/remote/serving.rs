@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig};
 use quorate_node::internal::{Erased, NodeInternals};
-use tokio::net::{TcpListener, ToSocketAddrs};
+use tokio::net::ToSocketAddrs;
 
 use crate::admin::service::AdminService;
 use crate::error::Error;
@@ -40,7 +40,7 @@ impl<S: Partition> Partitions<S> {
         address: impl ToSocketAddrs,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        let incoming = TcpListener::bind(address).await?.into();
+        let incoming = quorate_net::listen(address).await?.into();
         self.listener_factory()(ClientListenerConfig::default(), incoming, access)
     }
 

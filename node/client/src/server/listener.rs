@@ -14,7 +14,7 @@ use quorate_net::internal::{Admission, PortTask};
 use quorate_net::{ByteStream, Incoming, Socket};
 use quorate_node::internal::{AnyNode, NodeInternals, UpgradeInternals};
 use quorate_node::{Host, Node};
-use tokio::net::{TcpListener, ToSocketAddrs};
+use tokio::net::ToSocketAddrs;
 use tokio::time::timeout;
 
 use crate::protocol::admin_call::AdminCall;
@@ -87,7 +87,7 @@ impl ClientListenerConfig {
         node: Node<S, D>,
     ) -> io::Result<ClientListener> {
         self.serve(
-            TcpListener::bind(address).await?,
+            quorate_net::listen(address).await?,
             node,
             ClientAccess::default(),
         )

@@ -20,7 +20,7 @@ use quorate_net::internal::{Admission, PortTask};
 use quorate_net::{ByteStream, Incoming, Reader, Socket, Writer};
 use quorate_node::{BackupError, NewCluster, restore_backup};
 use tokio::io::{AsyncRead, AsyncWriteExt, DuplexStream, ReadBuf, copy, duplex, sink};
-use tokio::net::{TcpListener, ToSocketAddrs};
+use tokio::net::ToSocketAddrs;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::timeout;
 
@@ -126,7 +126,7 @@ impl RestoreListener {
         cluster: &str,
         access: ClientAccess,
     ) -> io::Result<Self> {
-        Self::serve(TcpListener::bind(address).await?, cluster, access)
+        Self::serve(quorate_net::listen(address).await?, cluster, access)
     }
 
     /// Listens like [`open`](Self::open), for connections that the service supplies.

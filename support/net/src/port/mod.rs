@@ -1,6 +1,7 @@
 //! Inbound connections: their sources, the loop that accepts them, and the log of refusals.
 
 mod accept_loop;
+mod bind;
 mod connection_tasks;
 mod incoming;
 mod listener;
@@ -11,6 +12,7 @@ mod shared_authority;
 mod task;
 
 pub use accept_loop::{AcceptLoop, ConnectionLimit};
+pub use bind::{ReservedPort, bind_udp, listen};
 pub use connection_tasks::{Admission, ConnectionTasks, Evicted};
 pub use incoming::{Incoming, IncomingSender};
 pub use listener::PortListener;
