@@ -15,12 +15,13 @@
 //!
 //! Because of additional dependencies, some examples are separate packages.
 //! `cargo run -p reminders` is a complete service on `quorate-service`, with a database, a timer
-//! and an outbox. `cargo run -p http-service` has its own HTTP routes, `cargo run -p disk-state`
-//! keeps its state in a database on disk, and `cargo run -p bank` runs transactions across
-//! partitions, in a single process or as hosts and remote clients. `cargo run -p disk-partitions`
-//! keeps its partitions on disk. `cargo run -p own-port` carries members and clients over the port
-//! of its HTTP server. `cargo run -p replicated-sqlite` replicates SQLite. The examples of locks,
-//! elections and leases are in `extensions/coordination/examples`.
+//! and an outbox. `cargo run -p http-service` has its own HTTP routes, `cargo run -p grpc-service`
+//! has its own gRPC server, `cargo run -p disk-state` keeps its state in a database on disk, and
+//! `cargo run -p bank` runs transactions across partitions, in a single process or as hosts and
+//! remote clients. `cargo run -p disk-partitions` keeps its partitions on disk.
+//! `cargo run -p own-port` carries members and clients over the port of its HTTP server.
+//! `cargo run -p replicated-sqlite` replicates SQLite. The examples of locks, elections and leases
+//! are in `extensions/coordination/examples`.
 
 // Only an example uses it, but a dev-dependency cannot be optional.
 #[cfg(feature = "service")]

@@ -7,6 +7,7 @@ mod cluster_setup;
 pub mod counters;
 pub mod engines;
 pub mod faulty_log;
+pub mod first_process;
 pub mod flag_reference;
 pub mod http;
 pub mod jobs;

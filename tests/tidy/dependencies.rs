@@ -182,6 +182,7 @@ const LEAVES: [&str; 20] = [
     "quorate-service",
     "quorate-etcd",
     "reminders",
+    "grpc-service",
     "http-service",
     "own-port",
     "disk-state",

@@ -84,7 +84,6 @@ pub(crate) fn feed(node: Node<OnDisk<Sqlite>>) -> Router {
 /// Serves the change feed on its own port. Returns only an error.
 pub(crate) async fn serve_feed(
     listener: TcpListener,
-    audience: Audience,
     hosts: Vec<String>,
     node: Node<OnDisk<Sqlite>>,
 ) -> io::Result<()> {
@@ -93,7 +92,8 @@ pub(crate) async fn serve_feed(
     http_port::serve(
         listener,
         feed(node),
-        audience,
+        // The member has refused an address for other machines, unless it has `--insecure`.
+        Audience::Insecure,
         hosts,
         connections_max,
         pending(),

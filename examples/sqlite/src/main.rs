@@ -6,8 +6,6 @@ mod json;
 
 use std::io::{Write, stdout};
 use std::process::ExitCode;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::Uri;
 use clap::Args;
@@ -15,16 +13,11 @@ use quorate::Raft;
 use quorate::config::ClientConfig;
 use quorate::disk::OnDisk;
 use quorate_program::address;
-use quorate_service::gateway::http_port::Audience;
 use quorate_service::{ClientFlags, Context, MemberSetup, Service, ServiceError};
 use replicated_sqlite::{Command, Outcome, Sqlite, Statement, cluster_name};
 use tokio::net::TcpListener;
 
 type Database = OnDisk<Sqlite>;
-
-/// The address and the audience of `--feed`. The members of `dev` share this process and its flags,
-/// so only one of them has the port.
-static FEED: OnceLock<(String, Audience)> = OnceLock::new();
 
 #[derive(Args)]
 struct Flags {
@@ -49,7 +42,7 @@ struct Statements {
     cluster: ClientFlags,
 }
 
-fn prepare(flags: Flags, setup: &mut MemberSetup) -> Result<(), ServiceError> {
+fn prepare(_: Flags, setup: &mut MemberSetup) -> Result<(), ServiceError> {
     // Members with different versions of SQLite must refuse each other, so each name contains the
     // version.
     let suffix = cluster_name();
@@ -59,15 +52,6 @@ fn prepare(flags: Flags, setup: &mut MemberSetup) -> Result<(), ServiceError> {
     let label = Sqlite::CLIENT_ADDRESS_LABEL.to_owned();
     let address = setup.options.client_listen.clone().unwrap_or_default();
     setup.configs.node.labels.insert(label, address);
-    if let Some(address) = flags.feed {
-        let audience = if setup.options.exposure.insecure {
-            Audience::Insecure
-        } else {
-            Audience::Loopback
-        };
-        let remedy = "request the feed from --gateway-listen instead";
-        FEED.get_or_init(|| (setup.add_open_port("--feed", &address, remedy), audience));
-    }
     Ok(())
 }
 
@@ -84,17 +68,11 @@ async fn call_webhook(
 }
 
 async fn serve_feed(
-    Context { node, flags, .. }: Context<Database, Flags>,
+    context: Context<Database, Flags>,
+    listener: TcpListener,
 ) -> Result<(), ServiceError> {
-    static IS_SERVED: AtomicBool = AtomicBool::new(false);
-    if let Some((address, audience)) = FEED.get()
-        && !IS_SERVED.swap(true, Ordering::Relaxed)
-    {
-        let listener = TcpListener::bind(address).await;
-        let listener = listener.map_err(|error| format!("--feed {address}: {error}"))?;
-        http::serve_feed(listener, *audience, flags.feed_host, node).await?;
-    }
-    Ok(())
+    let hosts = context.flags.feed_host;
+    Ok(http::serve_feed(listener, hosts, context.node).await?)
 }
 
 async fn execute(
@@ -139,7 +117,12 @@ fn main() -> ExitCode {
         .before_start(prepare)
         .routes(|context| http::feed(context.node))
         .task("webhook", call_webhook)
-        .task("feed", serve_feed)
+        .open_server(
+            "--feed",
+            "request the feed from --gateway-listen instead",
+            |flags| flags.feed,
+            serve_feed,
+        )
         .subcommand(
             "execute",
             "Run statements as one transaction, exactly once",

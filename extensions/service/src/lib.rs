@@ -20,6 +20,7 @@
 //! |---|---|
 //! | `program`, on by default | `Service`; includes `gateway` |
 //! | `gateway` | the JSON gateway; includes `tls` |
+//! | `tonic` | the module `grpc`, for a service's own server; includes `program` |
 //! | `tls` | TLS for all ports |
 //! | `raft`, on by default; `multi-paxos`; `paxos` | that engine; at least one is needed |
 
@@ -35,11 +36,14 @@ mod engine;
 mod finite;
 #[cfg(feature = "gateway")]
 pub mod gateway;
+#[cfg(feature = "tonic")]
+pub mod grpc;
 #[doc(hidden)]
 pub mod internal;
 #[cfg(feature = "gateway")]
 mod json_text;
 mod member;
+mod members;
 #[cfg(feature = "gateway")]
 mod read_level;
 mod servable;
@@ -47,6 +51,8 @@ mod servable;
 mod service;
 pub mod settings;
 mod state;
+#[cfg(feature = "program")]
+mod state_source;
 
 #[cfg(feature = "gateway")]
 pub use axum;
@@ -59,6 +65,9 @@ pub use crate::commands::ClientFlags;
 pub use crate::configs::Configs;
 pub use crate::credentials::{ClientSecretOptions, CredentialOptions, Credentials, Reloader};
 pub use crate::engine::Engine;
+#[cfg(feature = "program")]
+pub use crate::gateway::own_listener::{Authorization, Authorizer, Connection, OwnListener};
+pub use crate::member::jobs::Stopping;
 pub use crate::member::{
     BoundMember, CommonOptions, DiscoveryOptions, ExposureOptions, Member, MemberOptions,
     MemberSetup, PageOptions, Peer, Placement,

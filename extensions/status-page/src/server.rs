@@ -1,10 +1,10 @@
 //! [`StatusPage`]: the HTTP server of a member's status page.
 
 use std::future::pending;
-use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use http_body_util::Full;
@@ -18,11 +18,12 @@ use quorate_net::internal::{AcceptLoop, ConnectionLimit, PortTask};
 use quorate_node::{HealthCheckGuard, Node};
 use tokio::net::{TcpListener, ToSocketAddrs};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::config::StatusPageConfig;
 use crate::respond::Responder;
-use crate::source::{PartitionsSource, StatusSource};
+use crate::source::{PartitionsSource, StatusSource, Task};
 
 /// A member's status page, which serves requests until it is dropped.
 ///
@@ -32,7 +33,22 @@ pub struct StatusPage {
     address: SocketAddr,
     accepting: PortTask,
     /// Reports a page that is open by choice.
-    _check: Option<HealthCheckGuard>,
+    check: Option<HealthCheckGuard>,
+    /// Set while the page has no node.
+    vacancy: Option<Vacancy>,
+}
+
+/// The means to give a node to a waiting page.
+struct Vacancy {
+    responder: Arc<OnceLock<Responder>>,
+    /// Puts the page's task under the node's supervision.
+    supervisor: oneshot::Sender<Arc<dyn StatusSource>>,
+}
+
+impl fmt::Debug for Vacancy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Vacancy")
+    }
 }
 
 impl StatusPageConfig {
@@ -81,7 +97,8 @@ impl StatusPage {
                 &Handle::current(),
                 source.supervise(Box::pin(accept(listener, responder))),
             ),
-            _check: check,
+            check,
+            vacancy: None,
         })
     }
 
@@ -91,11 +108,56 @@ impl StatusPage {
         handler: impl Handler,
     ) -> io::Result<Self> {
         let (listener, address, _) = bind(handler.config(), address).await?;
+        let responder = Arc::new(OnceLock::new());
+        let handler = UntilNode {
+            waiting: handler,
+            node: responder.clone(),
+        };
+        let (supervisor, supervised) = oneshot::channel::<Arc<dyn StatusSource>>();
+        let mut accepting: Task = Box::pin(accept(listener, Arc::new(handler)));
+        let accepting = async move {
+            tokio::select! {
+                () = &mut accepting => {}
+                Ok(source) = supervised => source.supervise(accepting).await,
+            }
+        };
         Ok(Self {
             address,
-            accepting: PortTask::spawn(&Handle::current(), accept(listener, Arc::new(handler))),
-            _check: None,
+            accepting: PortTask::spawn(&Handle::current(), accepting),
+            check: None,
+            vacancy: Some(Vacancy {
+                responder,
+                supervisor,
+            }),
         })
+    }
+
+    /// Turns a [waiting](StatusPageConfig::open_waiting) page into the page of `node`. The port and
+    /// its connections stay open, so no probe fails. The page keeps its `connections_max`.
+    ///
+    /// # Errors
+    /// [`InvalidInput`](io::ErrorKind::InvalidInput) as for [`StatusPageConfig::open`], or if the page
+    /// has a node already.
+    pub fn show<S: StateMachine, D: 'static>(
+        &mut self,
+        config: StatusPageConfig,
+        node: Node<S, D>,
+    ) -> io::Result<()> {
+        config.check().map_err(invalid_input)?;
+        let port = config.port(self.address);
+        if config.password.is_some() {
+            config.rule().check([&port]).map_err(invalid_input)?;
+        }
+        let vacancy = self.vacancy.take().ok_or_else(|| {
+            invalid_input("the page has a node already; open another page for this node")
+        })?;
+        let source: Arc<dyn StatusSource> = Arc::new(node);
+        let open_port = config.rule().condition(&port);
+        self.check = open_port.and_then(|condition| source.report(condition));
+        let responder = Responder::new(source.clone(), None, config);
+        vacancy.responder.get_or_init(|| responder);
+        let _ = vacancy.supervisor.send(source);
+        Ok(())
     }
 
     /// Returns the address that the page listens on.
@@ -135,15 +197,42 @@ impl Handler for Responder {
     }
 }
 
+/// The handler of a waiting page, which gives way to that of the node.
+struct UntilNode<H> {
+    waiting: H,
+    node: Arc<OnceLock<Responder>>,
+}
+
+impl<H: Handler> Handler for UntilNode<H> {
+    fn config(&self) -> &StatusPageConfig {
+        self.node
+            .get()
+            .map_or(self.waiting.config(), Responder::config)
+    }
+
+    async fn handle(
+        &self,
+        request: &Request<Incoming>,
+        from: Option<SocketAddr>,
+    ) -> Response<Full<Bytes>> {
+        match self.node.get() {
+            Some(node) => node.respond(request, from).await,
+            None => self.waiting.handle(request, from).await,
+        }
+    }
+}
+
+fn invalid_input(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, error)
+}
+
 /// Checks the options, and listens on `address`. Also returns the health problem of a page that is
 /// open by choice.
 async fn bind(
     config: &StatusPageConfig,
     address: impl ToSocketAddrs,
 ) -> io::Result<(TcpListener, SocketAddr, Option<Condition>)> {
-    config
-        .check()
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+    config.check().map_err(invalid_input)?;
     let listener = quorate_net::listen(address).await?;
     let address = listener.local_addr()?;
     let open_port = match config.rule().admit(&config.port(address)) {

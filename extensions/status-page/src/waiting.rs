@@ -28,17 +28,15 @@ impl StatusPageConfig {
     /// `/health` responds with 200, so that a supervisor does not restart the process. `/ready`
     /// responds with 503 and the reason. `/status.json` has the fields `state` (`"waiting"`),
     /// `cluster`, `ready` and `waiting_for`. `/metrics` has the gauge `quorate_waiting`. Once the
-    /// node runs, [close](StatusPage::close) this page, and open the node's page at the same
-    /// address.
+    /// node runs, let the page [show](StatusPage::show) it.
     ///
     /// ```no_run
     /// # use quorate_status_page::StatusPageConfig;
     /// # async fn open<S: quorate_consensus_api::StateMachine>(start_node: impl Future<Output = quorate_node::Node<S>>) -> std::io::Result<()> {
     /// let config = StatusPageConfig::default();
-    /// let waiting = config.clone().open_waiting("0.0.0.0:8080", "orders", || "the log is being read".to_owned()).await?;
+    /// let mut page = config.clone().open_waiting("0.0.0.0:8080", "orders", || "the log is being read".to_owned()).await?;
     /// let node = start_node.await;
-    /// waiting.close().await;
-    /// let page = config.open("0.0.0.0:8080", node).await?;
+    /// page.show(config, node)?;
     /// # Ok(()) }
     /// ```
     ///

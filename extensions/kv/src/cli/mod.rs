@@ -25,6 +25,7 @@ use options::{Options, Subcommand};
 /// `--help`, `--version` and invalid arguments.
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(program: &str) -> ExitCode {
+    quorate_program::signals::exit_by_default();
     let mut options = Options::read(program, env::args_os()).unwrap_or_else(|error| error.exit());
     if let Some(store) = options.store_options() {
         store.log.init();

@@ -31,7 +31,7 @@ use tokio::runtime::{Builder, Runtime};
 pub use self::client_flags::ClientFlags;
 use self::exit::Exit;
 use crate::servable::Servable;
-use crate::state::State;
+use crate::state_source::StateSource;
 
 /// Returns the subcommands. Each has the shared flags of `quorate` itself, because `serve` has flags
 /// with the same names and other meanings.
@@ -61,7 +61,7 @@ pub(crate) fn subcommands(program: &str, is_on_disk: bool) -> Vec<Command> {
 /// `completions`. Must be called outside a runtime.
 pub(crate) fn run<S: Servable>(
     program: &str,
-    state: &State<S>,
+    state: &StateSource<S>,
     root: Command,
     name: &str,
     matches: &ArgMatches,
@@ -74,12 +74,12 @@ pub(crate) fn run<S: Servable>(
             "log" if matches.subcommand().is_none() => {
                 log::list::<S>(&runtime, matches)?;
             }
-            "replay" => replay::replay(&runtime, state, matches)?,
-            "rehearse" => replay::rehearse(&runtime, state, matches)?,
+            "replay" => replay::replay(&runtime, &state.state(matches)?, matches)?,
+            "rehearse" => replay::rehearse(&runtime, &state.state(matches)?, matches)?,
             _ => {
                 return Ok(run_untyped(
                     &runtime,
-                    state.is_on_disk(),
+                    state.is_on_disk,
                     ServiceSignature::of::<S>(),
                     root,
                     name,

@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 
 use axum::extract::Request;
-use axum::http::StatusCode;
 use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderValue, StatusCode};
 use quorate::client::{ClientAccess, Permission};
 use quorate::health::Condition;
 use quorate::internal::HttpAccess;
@@ -23,6 +23,8 @@ pub(super) struct Access {
     policy: HttpAccess,
     /// The allowed host names, in addition to `localhost`.
     hosts: Vec<String>,
+    /// The ALPN protocols of the port.
+    protocols: &'static [&'static str],
 }
 
 /// What is known about the client of a connection.
@@ -39,6 +41,21 @@ impl Access {
         Self {
             policy: HttpAccess::new(policy, PORT),
             hosts,
+            protocols: &["http/1.1"],
+        }
+    }
+
+    /// Creates the policy of a service's own server at the port `name`.
+    #[cfg(feature = "program")]
+    pub(super) fn of_own_server(
+        policy: ClientAccess,
+        name: &'static str,
+        protocols: &'static [&'static str],
+    ) -> Self {
+        Self {
+            policy: HttpAccess::new(policy, name),
+            hosts: Vec::new(),
+            protocols,
         }
     }
 
@@ -54,7 +71,7 @@ impl Access {
         stream: ByteStream,
     ) -> io::Result<(Socket<ByteStream>, Caller, Grant)> {
         let address = stream.remote_addr();
-        let (socket, permission, grant) = self.policy.secure(stream).await?;
+        let (socket, permission, grant) = self.policy.secure(stream, self.protocols).await?;
         let caller = Caller {
             address,
             has_tls: matches!(socket, Socket::Tls(_)),
@@ -71,16 +88,7 @@ impl Access {
         request: &Request,
         required: Permission,
     ) -> Result<(Permission, Grant), GatewayError> {
-        let refuse = |status, code, cause: &str, remedy: &str| {
-            let error = GatewayError::new(status, code, cause).with_remedy(remedy);
-            self.policy
-                .log_refusal(caller.address, code, &error.to_string());
-            Err(error)
-        };
-        if self.policy.has_tls() && !caller.has_tls {
-            let cause = "the request does not use TLS";
-            return refuse(StatusCode::BAD_REQUEST, "no_tls", cause, "use https://");
-        }
+        self.require_tls(caller)?;
         // A web page can point its own name at this port. A certificate or a secret defeats that.
         let is_unprotected =
             !self.policy.has_tls() && self.policy.shared().is_open_to(Permission::Read);
@@ -101,21 +109,63 @@ impl Access {
                 ),
                 SiteRefusal::CrossOrigin { .. } => ("cross_origin", CROSS_ORIGIN_REMEDY),
             };
-            return refuse(refusal.status(), code, &refusal.to_string(), remedy);
+            return self.refuse(caller, refusal.status(), code, &refusal.to_string(), remedy);
         }
+        let header = request.headers().get(AUTHORIZATION);
+        self.check_credential(caller, header.map(HeaderValue::as_bytes), required)
+    }
+
+    /// Refuses a plaintext connection to a port with TLS.
+    pub(super) fn require_tls(&self, caller: Caller) -> Result<(), GatewayError> {
+        if self.policy.has_tls() && !caller.has_tls {
+            let cause = "the request does not use TLS";
+            return self.refuse(
+                caller,
+                StatusCode::BAD_REQUEST,
+                "no_tls",
+                cause,
+                "use https://",
+            );
+        }
+        Ok(())
+    }
+
+    /// Logs a refusal, and returns it.
+    fn refuse<T>(
+        &self,
+        caller: Caller,
+        status: StatusCode,
+        code: &'static str,
+        cause: &str,
+        remedy: &str,
+    ) -> Result<T, GatewayError> {
+        let error = GatewayError::new(status, code, cause).with_remedy(remedy);
+        self.policy
+            .log_refusal(caller.address, code, &error.to_string());
+        Err(error)
+    }
+
+    /// The part of [`authorize`](Self::authorize) that checks the certificate, and the value of the
+    /// header `Authorization`.
+    pub(super) fn check_credential(
+        &self,
+        caller: Caller,
+        authorization: Option<&[u8]>,
+        required: Permission,
+    ) -> Result<(Permission, Grant), GatewayError> {
         let credential = self.policy.shared().credential_for(required);
         let unauthorized = |code, cause| {
             let remedy =
                 format!("use {credential}; a secret goes into `Authorization: Bearer SECRET`");
-            refuse(StatusCode::UNAUTHORIZED, code, cause, &remedy)
+            self.refuse(caller, StatusCode::UNAUTHORIZED, code, cause, &remedy)
         };
         let mut permission = caller.permission;
         let mut grant = Grant::default();
         // On a gateway without secrets, the header may be meant for the service's own routes.
         if self.policy.has_secrets()
-            && let Some(header) = request.headers().get(AUTHORIZATION)
+            && let Some(header) = authorization
         {
-            let secret = parse_authorization(header.as_bytes());
+            let secret = parse_authorization(header);
             let Some((granted, of_secret)) =
                 secret.and_then(|secret| self.policy.permission_of(&secret))
             else {
@@ -132,7 +182,7 @@ impl Access {
             Some(granted) if granted < required => {
                 let cause = format!("this client may {granted}, not {required}");
                 let remedy = format!("give it {credential}");
-                refuse(StatusCode::FORBIDDEN, "forbidden", &cause, &remedy)
+                self.refuse(caller, StatusCode::FORBIDDEN, "forbidden", &cause, &remedy)
             }
             Some(granted) => Ok((granted, grant)),
         }

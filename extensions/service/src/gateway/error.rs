@@ -33,11 +33,11 @@ pub(super) const UNSAFE_TO_REPEAT: StatusCode = StatusCode::FAILED_DEPENDENCY;
 /// another command, add [`with_possible_effect`](Self::with_possible_effect).
 #[derive(Clone, Debug)]
 pub struct GatewayError {
-    status: StatusCode,
+    pub(crate) status: StatusCode,
     code: &'static str,
     cause: String,
     remedy: Option<String>,
-    may_have_happened: bool,
+    pub(crate) may_have_happened: bool,
 }
 
 impl GatewayError {

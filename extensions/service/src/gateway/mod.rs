@@ -39,6 +39,8 @@ mod guarded_body;
 pub mod http_port;
 mod idempotency;
 mod json;
+#[cfg(feature = "program")]
+pub(crate) mod own_listener;
 mod requests;
 mod response;
 mod routes;

@@ -38,7 +38,7 @@ use super::routes::{COMMANDS, required_permission};
 use super::upload::{Upload, UploadLimits};
 
 /// Lower bound of the limit on connections without an authorized request.
-const PENDING_CONNECTIONS_MIN: usize = 64;
+pub(super) const PENDING_CONNECTIONS_MIN: usize = 64;
 
 /// The state that all connections of a gateway share.
 pub(super) struct Server {

@@ -1,8 +1,8 @@
 //! [`Member`]: a node with its client port, its status page and its archiver.
 //!
 //! A member starts in three steps, and a program can change or add something between them:
-//! [`MemberSetup::load`] reads the credentials, [`MemberSetup::bind`] opens the port for the other
-//! members, and [`BoundMember::start`] starts the node and its listeners.
+//! [`MemberSetup::load`] reads the credentials, [`MemberSetup::bind`] opens the probes and the
+//! port for the other members, and [`BoundMember::start`] starts the node and its listeners.
 
 mod archive;
 mod cluster_name;
@@ -10,6 +10,7 @@ mod common_options;
 mod discovery;
 pub(crate) mod exposure;
 mod exposure_options;
+pub(crate) mod jobs;
 mod options;
 mod page;
 pub(crate) mod peer;
@@ -38,6 +39,7 @@ pub use self::page::PageOptions;
 pub use self::peer::Peer;
 use self::setup::PeerPort;
 pub use self::setup::{BoundMember, MemberSetup, Placement};
+use self::waiting::Waiting;
 use crate::engine::Engine;
 use crate::state::State;
 
@@ -60,7 +62,17 @@ impl BoundMember {
     ///
     /// Reading a long log takes place on another thread. The log survives an exit at any point, so
     /// a program that drops this future may exit without waiting for that thread.
-    pub async fn start<S: Queryable>(mut self, state: &State<S>) -> Result<Member<S>, Explanation> {
+    pub async fn start<S: Queryable>(self, state: &State<S>) -> Result<Member<S>, Explanation> {
+        Box::pin(self.start_with(state, |_| Ok(()))).await
+    }
+
+    /// Starts the member like [`start`](Self::start). `open_own_ports` opens the further ports of
+    /// the program, before `/ready` can pass.
+    pub(crate) async fn start_with<S: Queryable>(
+        mut self,
+        state: &State<S>,
+        open_own_ports: impl FnOnce(&Node<S>) -> Result<(), Explanation>,
+    ) -> Result<Member<S>, Explanation> {
         let placement = self.placement().await?;
         let Self {
             setup,
@@ -82,7 +94,6 @@ impl BoundMember {
             check_credentials(findings);
             findings.conditions.extend_from_slice(&open_ports);
         });
-        waiting.close().await;
         let mut member = Member {
             node,
             discovery,
@@ -91,7 +102,7 @@ impl BoundMember {
             _pages: Vec::new(),
             _credentials_check: credentials_check,
         };
-        match member.open_listeners(setup).await {
+        match member.open_listeners(setup, waiting, open_own_ports).await {
             Ok(()) => Ok(member),
             Err(error) => {
                 member.node.shutdown().await;
@@ -106,7 +117,12 @@ impl<S: Queryable> Member<S> {
         clippy::used_underscore_binding,
         reason = "the field only keeps the ports open"
     )]
-    async fn open_listeners(&mut self, setup: MemberSetup) -> Result<(), Explanation> {
+    async fn open_listeners(
+        &mut self,
+        setup: MemberSetup,
+        mut waiting: Waiting,
+        open_own_ports: impl FnOnce(&Node<S>) -> Result<(), Explanation>,
+    ) -> Result<(), Explanation> {
         let MemberSetup {
             options,
             configs,
@@ -114,9 +130,10 @@ impl<S: Queryable> Member<S> {
             access,
             ..
         } = setup;
+        waiting.close_client_port().await;
         if let Some(address) = &options.client_listen {
             let config = configs.client_port;
-            let clients = tokio::net::TcpListener::bind(address).await;
+            let clients = quorate_net::listen(address).await;
             let clients =
                 clients.and_then(|socket| config.serve(socket, self.node.clone(), access));
             self.clients = Some(clients.map_err(|error| {
@@ -124,17 +141,22 @@ impl<S: Queryable> Member<S> {
                     .with_remedy("name a free address of this machine with --client-listen")
             })?);
         }
+        open_own_ports(&self.node)?;
+        // The pages come after all ports for clients, because `/ready` passes from then on.
         let discovery = self.discovery.clone();
         let gossip = move || discovery.clone();
         let tls = credentials.client_tls();
         for (address, config) in options.page.listeners(configs.status_page, tls, gossip) {
-            let page = config.open(&address, self.node.clone()).await;
+            let page = match waiting.take_page(&address) {
+                Some(mut page) => page.show(config, self.node.clone()).map(|()| page),
+                None => config.open(&address, self.node.clone()).await,
+            };
             let page = page.map_err(|error| page::open_error(&address, &error))?;
             self._pages.push(page);
         }
         if let Some(directory) = &options.archive {
             let archiver = MemberArchiver::start(directory, &self.node, configs.archiver);
-            self.archiver = Some(archiver.await?);
+            self.archiver = Some(archiver?);
         }
         if let Some(discovery) = &self.discovery {
             discovery.follow(&self.node).await;

@@ -34,7 +34,9 @@ pub(crate) async fn check_distinct(
 fn overlap(first: SocketAddr, second: SocketAddr) -> bool {
     // Other systems permit a specific address beside a wildcard.
     let covers = |wide: SocketAddr, other: SocketAddr| {
-        cfg!(target_os = "linux") && wide.ip().is_unspecified() && wide.is_ipv4() == other.is_ipv4()
+        cfg!(target_os = "linux")
+            && wide.ip().is_unspecified()
+            && (wide.is_ipv6() || other.is_ipv4())
     };
     first.port() == second.port()
         && first.port() != 0
@@ -57,10 +59,12 @@ mod tests {
                 .starts_with("--http 127.0.0.1:6379 and --listen 127.0.0.1:6379"),
             "{error}"
         );
-        assert_eq!(
-            check("0.0.0.0:6379", "127.0.0.1:6379").await.is_err(),
-            cfg!(target_os = "linux")
-        );
+        for wildcard in ["0.0.0.0:6379", "[::]:6379"] {
+            assert_eq!(
+                check(wildcard, "127.0.0.1:6379").await.is_err(),
+                cfg!(target_os = "linux")
+            );
+        }
         for (listen, http) in [
             ("127.0.0.1:1", "127.0.0.2:1"),
             ("0.0.0.0:0", "0.0.0.0:0"),

@@ -78,14 +78,16 @@ impl MemberSetup {
         Ok(setup)
     }
 
-    /// Opens the port for the other members. With discovery, also starts gossip on the current
-    /// runtime, and opens listeners that say what the machine waits for.
+    /// Opens the status pages, whose probes respond from then on, and the port for the other
+    /// members. With discovery, also starts gossip on the current runtime, and opens the client
+    /// port, which says what the machine waits for.
     ///
     /// Fails, before it touches the data directory, if other machines could use any port of the
     /// member without a credential.
     pub async fn bind(mut self) -> Result<BoundMember, Explanation> {
         self.widen_protected_client_port();
         self.apply_exceptions();
+        let waiting = self.open_pages().await;
         self.check().await?;
         let options = &self.options;
         let listener = match &options.peer_listen {
@@ -93,10 +95,10 @@ impl MemberSetup {
             None => None,
         };
         match listener {
-            Some(listener) if options.uses_discovery() => self.discover(listener).await,
+            Some(listener) if options.uses_discovery() => self.discover(listener, waiting).await,
             listener => {
                 let peers = unique_peers(&options.peers, "--peer")?;
-                self.bind_listed(listener, peers).await
+                self.bind_listed(listener, peers, waiting).await
             }
         }
     }
@@ -117,9 +119,21 @@ impl MemberSetup {
         let mut members = Vec::new();
         for (mut setup, listener) in setups.into_iter().zip(listeners) {
             setup.apply_exceptions();
-            members.push(setup.bind_listed(Some(listener), peers.clone()).await?);
+            let waiting = setup.open_pages().await;
+            members.push(
+                setup
+                    .bind_listed(Some(listener), peers.clone(), waiting)
+                    .await?,
+            );
         }
         Ok(members)
+    }
+
+    /// Opens the pages before any step that may wait for DNS. The caller reports an error only
+    /// after its own checks, whose errors name all flags that are involved.
+    async fn open_pages(&self) -> Result<Waiting, Explanation> {
+        let page = self.configs.status_page.clone();
+        Waiting::open_pages(&self.options, page, &self.credentials).await
     }
 
     /// Lets a port alone serve other machines if the program has added a credential since `load`.
@@ -157,6 +171,7 @@ impl MemberSetup {
         self,
         listener: Option<PeerListener>,
         peers: Peers,
+        waiting: Result<Waiting, Explanation>,
     ) -> Result<BoundMember, Explanation> {
         let id = self.listed_id();
         let is_listed = peers.address(id).is_some();
@@ -182,11 +197,15 @@ impl MemberSetup {
             peer_address: transport.local_addr(),
             peer_port: PeerPort::Listed(Box::new(transport)),
             placement: Some(placement),
-            waiting: Waiting::default(),
+            waiting: waiting?,
         })
     }
 
-    async fn discover(self, listener: PeerListener) -> Result<BoundMember, Explanation> {
+    async fn discover(
+        self,
+        listener: PeerListener,
+        waiting: Result<Waiting, Explanation>,
+    ) -> Result<BoundMember, Explanation> {
         let Self {
             options,
             configs,
@@ -196,8 +215,8 @@ impl MemberSetup {
         } = &self;
         let peer_address = listener.local_addr();
         let open_ports = self.check_exposure(peer_address).await?;
-        let page = configs.status_page.clone();
-        let waiting = Waiting::open(options, page, credentials, access.clone()).await?;
+        let mut waiting = waiting?;
+        waiting.open_client_port(options, access.clone()).await?;
         let config = configs.discovery.clone();
         let discovery = options
             .discovery

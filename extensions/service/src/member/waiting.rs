@@ -1,4 +1,4 @@
-//! [`Waiting`]: the listeners of a machine that waits until discovery has assigned its node ID.
+//! [`Waiting`]: the listeners of a machine that waits for discovery, or reads its log.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,7 +6,6 @@ use quorate::client::{ClientAccess, WaitingListener};
 use quorate_discovery::Discovery;
 use quorate_program::Explanation;
 use quorate_status_page::{StatusPage, StatusPageConfig};
-use tokio::net::TcpListener;
 
 use crate::credentials::Credentials;
 use crate::member::options::MemberOptions;
@@ -18,22 +17,21 @@ use crate::member::page::open_error;
 pub(crate) struct Waiting {
     /// Set once gossip runs.
     discovery: Arc<OnceLock<Discovery>>,
-    pages: Vec<StatusPage>,
+    /// The pages, with the addresses that the flags gave them.
+    pages: Vec<(String, StatusPage)>,
     clients: Option<WaitingListener>,
 }
 
 impl Waiting {
-    /// Opens the configured listeners. An error states the cause and the remedy.
-    pub(crate) async fn open(
+    /// Opens the configured status pages. An error states the cause and the remedy.
+    pub(crate) async fn open_pages(
         options: &MemberOptions,
         page: StatusPageConfig,
         credentials: &Credentials,
-        access: ClientAccess,
     ) -> Result<Self, Explanation> {
         let mut waiting = Self::default();
         let cluster = &options.common.cluster;
-        let discovery = waiting.discovery.clone();
-        let reason = move || reason(discovery.get());
+        let reason = waiting.reason(options);
         let discovery = waiting.discovery.clone();
         let gossip = move || discovery.get().cloned();
         let listeners = options
@@ -42,18 +40,29 @@ impl Waiting {
         for (address, config) in listeners {
             let page = config.open_waiting(&address, cluster, reason.clone()).await;
             let page = page.map_err(|error| open_error(&address, &error))?;
-            waiting.pages.push(page);
+            waiting.pages.push((address, page));
         }
+        Ok(waiting)
+    }
+
+    /// Opens the client port, if it is configured, to tell operators what the machine waits for.
+    pub(crate) async fn open_client_port(
+        &mut self,
+        options: &MemberOptions,
+        access: ClientAccess,
+    ) -> Result<(), Explanation> {
         if let Some(address) = &options.client_listen {
-            let listener = TcpListener::bind(address).await;
+            let cluster = &options.common.cluster;
+            let reason = self.reason(options);
+            let listener = quorate_net::listen(address).await;
             let clients = listener
                 .and_then(|listener| WaitingListener::serve(listener, cluster, access, reason));
-            waiting.clients = Some(clients.map_err(|error| {
+            self.clients = Some(clients.map_err(|error| {
                 Explanation::new(format!("cannot listen on {address}: {error}"))
                     .with_remedy("see --client-listen")
             })?);
         }
-        Ok(waiting)
+        Ok(())
     }
 
     /// Makes the listeners report the state of `discovery`.
@@ -61,23 +70,30 @@ impl Waiting {
         self.discovery.get_or_init(|| discovery);
     }
 
-    /// Closes the listeners, and returns once their ports are free.
-    pub(crate) async fn close(self) {
-        for page in self.pages {
-            page.close().await;
-        }
-        if let Some(clients) = self.clients {
+    /// Returns the page that was opened at `address`, for the node to take over.
+    pub(crate) fn take_page(&mut self, address: &str) -> Option<StatusPage> {
+        let mut found = self.pages.extract_if(.., |(opened, _)| opened == address);
+        found.next().map(|(_, page)| page)
+    }
+
+    /// Closes the client port, and returns once it is free.
+    pub(crate) async fn close_client_port(&mut self) {
+        if let Some(clients) = self.clients.take() {
             clients.close().await;
         }
     }
-}
 
-/// Returns the sentence that says what the machine waits for.
-fn reason(discovery: Option<&Discovery>) -> String {
-    match discovery.map(Discovery::waiting_for) {
-        None => "This machine waits for DNS: it needs the seeds' addresses to determine its own address."
-            .to_owned(),
-        Some(Some(reason)) => format!("This machine waits to join its cluster: {reason}."),
-        Some(None) => "This machine starts its node, and reads its log.".to_owned(),
+    /// Returns the function whose sentence says what the machine waits for.
+    fn reason(&self, options: &MemberOptions) -> impl Fn() -> String + Clone + Send + Sync + use<> {
+        let discovery = self.discovery.clone();
+        let uses_discovery = options.uses_discovery();
+        move || {
+            match discovery.get().map(Discovery::waiting_for) {
+            None if uses_discovery => "This machine waits for DNS: it needs the seeds' addresses to determine its own address."
+                .to_owned(),
+            Some(Some(reason)) => format!("This machine waits to join its cluster: {reason}."),
+            _ => "This machine starts its node, and reads its log.".to_owned(),
+        }
+        }
     }
 }

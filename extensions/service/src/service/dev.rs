@@ -11,8 +11,9 @@ use quorate_program::{Explanation, LogOptions, printable_path};
 use crate::configs::Configs;
 use crate::credentials::Reloader;
 use crate::member::{CommonOptions, MemberOptions, MemberSetup};
+use crate::members::Members;
 use crate::servable::Servable;
-use crate::service::members::Members;
+use crate::service::launcher::Launcher;
 
 const IDS: [u16; 3] = [1, 2, 3];
 /// The default endpoint of the operator's commands.
@@ -62,28 +63,34 @@ pub(super) async fn start<S: Servable>(
     options: &DevOptions,
     configs: &Configs,
     engine: EngineName,
-    members: &mut Members<'_, S>,
+    launcher: &Launcher<'_, S>,
+    members: &mut Members<S>,
 ) -> Result<(), Explanation> {
     options.check_ports()?;
-    let gateways = IDS.map(|id| address(options.gateway_port, id));
     let mut setups = Vec::new();
-    for (id, gateway) in IDS.into_iter().zip(&gateways) {
+    let mut servers = Vec::new();
+    for id in IDS {
         let mut setup = options.setup(id, configs.clone())?;
         setup.default_engine = engine;
-        members.prepare(&mut setup, Some(gateway))?;
+        let gateway = address(options.gateway_port, id);
+        servers.push(launcher.prepare(&mut setup, Some(gateway), id - 1)?);
         setups.push(setup);
     }
-    let bound = MemberSetup::bind_together(setups).await?;
-    for (member, gateway) in bound.into_iter().zip(&gateways) {
-        let started = members.start(member, Some(gateway)).await;
-        started.map_err(|error| {
-            error.with_further_remedy(
-                "`dev --help` shows how to choose other ports or another directory",
-            )
-        })?;
+    let with_remedy = |error: Explanation| {
+        error.with_further_remedy(
+            "`dev --help` shows how to choose other ports or another directory",
+        )
+    };
+    let bound = MemberSetup::bind_together(setups).await;
+    for (member, servers) in bound.map_err(with_remedy)?.into_iter().zip(&servers) {
+        let started = launcher.start(members, member, servers).await;
+        let id = started.map_err(with_remedy)?.id();
+        for server in servers.iter().filter(|server| server.own.is_some()) {
+            tracing::info!("node {id} runs {} on {}", server.name(), server.address);
+        }
     }
     // The members are useful even if nobody reads standard output.
-    let _ = stdout().write_all(options.instructions(members.program()).as_bytes());
+    let _ = stdout().write_all(options.instructions(launcher.program).as_bytes());
     Ok(())
 }
 

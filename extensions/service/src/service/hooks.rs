@@ -10,25 +10,34 @@ use quorate::machine::Failure;
 use quorate::{Node, StateMachine};
 use quorate_program::Explanation;
 
+use crate::gateway::own_listener::OwnListener;
 use crate::member::MemberSetup;
+use crate::member::jobs::Stopping;
 
 /// The error of a service's own code. `?` converts any error to this type.
 pub type ServiceError = Box<dyn Error + Send + Sync>;
 
-/// The member that a task or a route of the service runs on.
+/// The member that a task, a server or a route of the service runs on.
 #[non_exhaustive]
 pub struct Context<S: StateMachine, F> {
     /// The member's node.
     pub node: Node<S>,
     /// The values of the service's own [flags](crate::Service::flags).
     pub flags: F,
+    /// The signal that the member stops.
+    pub stopping: Stopping,
 }
 
 impl<S: StateMachine, F: FromArgMatches> Context<S, F> {
-    pub(super) fn new(node: &Node<S>, matches: &ArgMatches) -> Result<Self, ServiceError> {
+    pub(super) fn new(
+        node: &Node<S>,
+        matches: &ArgMatches,
+        stopping: Stopping,
+    ) -> Result<Self, ServiceError> {
         Ok(Self {
             node: node.clone(),
             flags: F::from_arg_matches(matches)?,
+            stopping,
         })
     }
 }
@@ -38,7 +47,7 @@ impl<S: StateMachine, F: fmt::Debug> fmt::Debug for Context<S, F> {
         f.debug_struct("Context")
             .field("node", &self.node.id())
             .field("flags", &self.flags)
-            .finish()
+            .finish_non_exhaustive()
     }
 }
 
@@ -46,13 +55,27 @@ impl<S: StateMachine, F: fmt::Debug> fmt::Debug for Context<S, F> {
 pub(super) type Work = BoxFuture<'static, Result<(), ServiceError>>;
 
 type Prepare = dyn Fn(&ArgMatches, &mut MemberSetup) -> Result<(), ServiceError>;
-type OnNode<S, T> = dyn Fn(&Node<S>, &ArgMatches) -> Result<T, ServiceError>;
+type OnNode<S, T> = dyn Fn(&Node<S>, &ArgMatches, Stopping) -> Result<T, ServiceError>;
+type ReadAddress = dyn Fn(&ArgMatches) -> Result<Option<String>, ServiceError>;
+type StartServer<S> =
+    dyn Fn(&Node<S>, &ArgMatches, Stopping, OwnListener) -> Result<Work, ServiceError>;
+
+/// A server that the service brings.
+pub(super) struct OwnServer<S: StateMachine> {
+    /// The flag with its address.
+    pub(super) flag: &'static str,
+    /// If the server checks no credential, how other machines get the same service with one.
+    pub(super) open_remedy: Option<&'static str>,
+    pub(super) address: Box<ReadAddress>,
+    pub(super) start: Box<StartServer<S>>,
+}
 
 /// The functions of a service. Each function parses the service's flags itself, so that their type
 /// is erased here.
 pub(super) struct Hooks<S: StateMachine> {
     pub(super) preparations: Vec<Box<Prepare>>,
     pub(super) routes: Vec<Box<OnNode<S, Router>>>,
+    pub(super) servers: Vec<OwnServer<S>>,
     /// The background tasks, with their names.
     pub(super) tasks: Vec<(&'static str, Box<OnNode<S, Work>>)>,
 }
@@ -62,6 +85,7 @@ impl<S: StateMachine> Default for Hooks<S> {
         Self {
             preparations: Vec::new(),
             routes: Vec::new(),
+            servers: Vec::new(),
             tasks: Vec::new(),
         }
     }

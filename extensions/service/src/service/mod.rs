@@ -2,8 +2,8 @@
 
 mod dev;
 mod hooks;
+mod launcher;
 mod leading_flags;
-mod members;
 mod serve;
 
 use std::env;
@@ -13,6 +13,7 @@ use std::io::{ErrorKind, Write, stdout};
 use std::marker::PhantomData;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use axum::Router;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
@@ -20,19 +21,23 @@ use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
 use quorate::engine::{Engine, EngineName};
 use quorate::internal::set_program_name;
 use quorate::outbox::{Delivery, Outbox};
-use quorate_program::{Explanation, report_error};
-use tokio::runtime::Runtime;
+use quorate_program::{Explanation, life_cycle, report_error, signals};
+use tokio::net::TcpListener;
+use tokio::runtime::Builder;
 
 use self::dev::DevOptions;
 pub use self::hooks::{Context, ServiceError};
-use self::hooks::{Hooks, Work, explain};
-use self::members::Members;
+use self::hooks::{Hooks, OwnServer, Work, explain};
+use self::launcher::Launcher;
 use self::serve::ServeOptions;
 use crate::configs::Configs;
 use crate::engine::{DEFAULT_ENGINE, describe_engine_flag};
+use crate::gateway::own_listener::OwnListener;
 use crate::member::MemberSetup;
+use crate::members::Members;
 use crate::servable::Servable;
 use crate::state::State;
+use crate::state_source::{StateSource, add_service_flags};
 use crate::{commands, settings};
 
 /// The flags of a service that has no flags of its own.
@@ -81,7 +86,7 @@ struct Definition<S: Servable> {
     cluster: String,
     /// The program without its subcommands.
     root: Command,
-    state: State<S>,
+    state: StateSource<S>,
     engine: EngineName,
     configs: Configs,
     hooks: Hooks<S>,
@@ -94,10 +99,25 @@ impl<S: Servable> Service<S> {
     /// `name` is the name of the binary. It is also the default name of the cluster, and the prefix
     /// of the environment variables.
     pub fn in_memory(name: &str, create: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        Self::new(name, State::in_memory(create))
+        Self::new(name, State::in_memory(create).into())
     }
 
-    fn new(name: &str, state: State<S>) -> Self {
+    /// Creates a program like [`in_memory`](Self::in_memory), whose `create` gets the flags `A`.
+    /// They belong to `serve`, `dev`, `replay` and `rehearse`. They may differ between members, so
+    /// they must not change the state or the result of a command.
+    pub fn in_memory_with<A: Args + Send + Sync + 'static>(
+        name: &str,
+        create: impl Fn(&A) -> S + Send + Sync + 'static,
+    ) -> Self {
+        let create = Arc::new(create);
+        let state = move |flags: A| {
+            let create = create.clone();
+            State::in_memory(move || create(&flags))
+        };
+        Self::new(name, StateSource::with_flags(false, state))
+    }
+
+    fn new(name: &str, state: StateSource<S>) -> Self {
         let mut configs = Configs::default();
         configs.node.manual_finalize = true;
         let root = Command::new(name.to_owned())
@@ -140,7 +160,21 @@ where
         name: &str,
         open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
     ) -> Self {
-        Self::new(name, State::on_disk(open))
+        Self::new(name, State::on_disk(open).into())
+    }
+
+    /// Creates a program like [`on_disk`](Self::on_disk), whose `open` also gets the flags `A`, such
+    /// as the size of a cache. They are as for [`in_memory_with`](Self::in_memory_with).
+    pub fn on_disk_with<A: Args + Send + Sync + 'static>(
+        name: &str,
+        open: impl Fn(&Path, &A) -> Result<D, DiskError> + Send + Sync + 'static,
+    ) -> Self {
+        let open = Arc::new(open);
+        let state = move |flags: A| {
+            let open = open.clone();
+            State::on_disk(move |directory| open(directory, &flags))
+        };
+        Self::new(name, StateSource::with_flags(true, state))
     }
 }
 
@@ -194,20 +228,79 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     }
 
     /// Adds routes to the gateway of each member. They get the gateway's TLS and limits. `GET` needs
-    /// the permission to read, and the other methods need the permission to write.
+    /// the permission to read, and the other methods need the permission to write. End a stream at
+    /// the [stop](Context::stopping), which otherwise waits for it.
     pub fn routes(mut self, routes: impl Fn(Context<S, F>) -> Router + 'static) -> Self {
         self.definition
             .hooks
             .routes
-            .push(Box::new(move |node, matches| {
-                Context::new(node, matches).map(&routes)
+            .push(Box::new(move |node, matches, stopping| {
+                Context::new(node, matches, stopping).map(&routes)
             }));
         self
     }
 
+    /// Runs a server, such as tonic's, on a further port of each member. `address` returns the value
+    /// of `flag`, or `None` for no server. The members of `dev` use that port and the next two.
+    ///
+    /// The port has the TLS of the client port, and serves other machines under the same conditions
+    /// as the gateway. **So `serve` must [authorize](crate::Authorizer) each request.** The port is
+    /// open before `/ready` passes. `serve` must run until the [stop](Context::stopping), and then
+    /// complete its requests. Its failure stops the member.
+    pub fn server<T>(
+        self,
+        flag: &'static str,
+        address: impl Fn(F) -> Option<String> + 'static,
+        serve: impl Fn(Context<S, F>, OwnListener) -> T + 'static,
+    ) -> Self
+    where
+        T: Future<Output = Result<(), ServiceError>> + Send + 'static,
+    {
+        self.add_server(flag, None, address, serve)
+    }
+
+    /// Runs a [`server`](Self::server) that has no TLS and checks no credential. The member starts
+    /// only if its address is a loopback address, or with `--insecure`. `remedy` tells the operator
+    /// how other machines get the same service with a credential.
+    pub fn open_server<T>(
+        self,
+        flag: &'static str,
+        remedy: &'static str,
+        address: impl Fn(F) -> Option<String> + 'static,
+        serve: impl Fn(Context<S, F>, TcpListener) -> T + 'static,
+    ) -> Self
+    where
+        T: Future<Output = Result<(), ServiceError>> + Send + 'static,
+    {
+        let serve = move |context, listener: OwnListener| serve(context, listener.tcp);
+        self.add_server(flag, Some(remedy), address, serve)
+    }
+
+    fn add_server<T>(
+        mut self,
+        flag: &'static str,
+        open_remedy: Option<&'static str>,
+        address: impl Fn(F) -> Option<String> + 'static,
+        serve: impl Fn(Context<S, F>, OwnListener) -> T + 'static,
+    ) -> Self
+    where
+        T: Future<Output = Result<(), ServiceError>> + Send + 'static,
+    {
+        self.definition.hooks.servers.push(OwnServer {
+            flag,
+            open_remedy,
+            address: Box::new(move |matches| Ok(address(F::from_arg_matches(matches)?))),
+            start: Box::new(move |node, matches, stopping, listener| {
+                let context = Context::new(node, matches, stopping)?;
+                Ok(Box::pin(serve(context, listener)))
+            }),
+        });
+        self
+    }
+
     /// Runs a task on each member, from the start of its node. The task is dropped when the member
-    /// stops. If the task fails or panics, the member stops, and the program exits with an error
-    /// that has the task's `name`.
+    /// stops, unless it waits for the [stop](Context::stopping). If the task fails or panics, the
+    /// member stops, and the program exits with an error that has the task's `name`.
     pub fn task<T>(
         mut self,
         name: &'static str,
@@ -216,8 +309,8 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     where
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
     {
-        let start = move |node: &_, matches: &_| -> Result<Work, ServiceError> {
-            Ok(Box::pin(task(Context::new(node, matches)?)))
+        let start = move |node: &_, matches: &_, stopping| -> Result<Work, ServiceError> {
+            Ok(Box::pin(task(Context::new(node, matches, stopping)?)))
         };
         self.definition.hooks.tasks.push((name, Box::new(start)));
         self
@@ -235,7 +328,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         T: Future<Output = Result<(), E>> + Send,
         E: Display + Send,
     {
-        self.task("outbox", move |Context { node, flags }| {
+        self.task("outbox", move |Context { node, flags, .. }| {
             let deliver = deliver.clone();
             async move {
                 let deliver = move |delivery| deliver(flags.clone(), delivery);
@@ -273,14 +366,9 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     /// Runs the program like [`run`](Self::run), with `words` in place of the arguments of this
     /// process. The first word is the program's name.
     pub fn run_with(self, words: impl IntoIterator<Item = impl Into<OsString>>) -> ExitCode {
+        signals::exit_by_default();
         let words = words.into_iter().map(Into::into).collect();
-        let add_flags = |command: Command| {
-            // `augment_args` would replace the description by the doc comment of `F`.
-            let about = command.get_about().cloned().unwrap_or_default();
-            let command = F::augment_args(command.next_help_heading("Service"));
-            command.about(about).long_about(None)
-        };
-        self.definition.run(add_flags, words)
+        self.definition.run(add_service_flags::<F>, words)
     }
 }
 
@@ -296,7 +384,8 @@ impl<S: Servable> Definition<S> {
     /// Returns the program with all its subcommands. `add_flags` adds the service's own flags.
     fn command(&self, add_flags: fn(Command) -> Command) -> Command {
         let name = &self.name;
-        let is_on_disk = self.state.is_on_disk();
+        let is_on_disk = self.state.is_on_disk;
+        let add_flags = |command| (self.state.add_flags)(add_flags(command));
         let serve = add_flags(serve::command(name, is_on_disk)).args(self.configs.flags());
         let library_flags = self.dev_configs().flags().into_iter();
         let dev = add_flags(dev::command(name)).args(library_flags.map(|flag| flag.hide(true)));
@@ -312,9 +401,10 @@ impl<S: Servable> Definition<S> {
                 .mut_arg("engine", engine)
         });
         let running = [settings::configurable(serve, name), dev, config];
-        // Certificates name the cluster that `serve` runs.
-        let with_cluster = |command: Command| match command.get_name() {
+        let adapt = |command: Command| match command.get_name() {
+            // Certificates name the cluster that `serve` runs.
             "credentials" => command.mut_arg("cluster", cluster),
+            "replay" | "rehearse" => (self.state.add_flags)(command),
             _ => command,
         };
         let operating = commands::subcommands(name, is_on_disk).into_iter();
@@ -322,7 +412,7 @@ impl<S: Servable> Definition<S> {
             .clone()
             .subcommands(running.into_iter().filter(is_kept))
             .subcommands(own)
-            .subcommands(operating.map(with_cluster).filter(is_kept))
+            .subcommands(operating.map(adapt).filter(is_kept))
             .subcommand_required(true)
             .arg_required_else_help(true)
             .max_term_width(100)
@@ -393,10 +483,9 @@ impl<S: Servable> Definition<S> {
         }
         let mut configs = self.configs.clone();
         configs.read(matches);
-        let members = Members::new(&self.name, &self.state, &self.hooks, matches);
-        block_on(
-            members.run(async |members| serve::start(options, configs, self.engine, members).await),
-        )
+        self.run_members(matches, async |launcher, members| {
+            serve::start(options, configs, self.engine, launcher, members).await
+        })
     }
 
     fn dev(&self, serve: &Command, matches: &ArgMatches) -> Result<(), Explanation> {
@@ -407,10 +496,25 @@ impl<S: Servable> Definition<S> {
         }
         let mut configs = self.dev_configs();
         configs.read(matches);
-        let members = Members::new(&self.name, &self.state, &self.hooks, matches);
-        block_on(
-            members.run(async |members| dev::start(&options, &configs, self.engine, members).await),
-        )
+        self.run_members(matches, async |launcher, members| {
+            dev::start(&options, &configs, self.engine, launcher, members).await
+        })
+    }
+
+    /// Runs the members that `start` starts, until the process stops.
+    fn run_members(
+        &self,
+        matches: &ArgMatches,
+        start: impl AsyncFnOnce(&Launcher<'_, S>, &mut Members<S>) -> Result<(), Explanation>,
+    ) -> Result<(), Explanation> {
+        let launcher = Launcher {
+            program: &self.name,
+            is_on_disk: self.state.is_on_disk,
+            hooks: &self.hooks,
+            matches,
+        };
+        let members = Members::new(self.state.state(matches)?);
+        block_on(members.run(async |members| start(&launcher, members).await))
     }
 }
 
@@ -436,11 +540,6 @@ fn print_template(root: &Command) -> Result<(), Explanation> {
 
 /// Runs `work` on a new runtime.
 fn block_on(work: impl Future<Output = Result<(), Explanation>>) -> Result<(), Explanation> {
-    // The limits of connections must not leave the log without file descriptors.
-    let _ = rlimit::increase_nofile_limit(u64::MAX);
-    let runtime = Runtime::new().map_err(|error| format!("cannot start a runtime: {error}"))?;
-    let outcome = runtime.block_on(work);
-    // A thread that still reads a long log must not delay the exit.
-    runtime.shutdown_background();
-    outcome
+    life_cycle::raise_descriptor_limit();
+    life_cycle::block_on(Builder::new_multi_thread(), work)
 }

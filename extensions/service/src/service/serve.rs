@@ -12,8 +12,9 @@ use quorate_status_page::PagePassword;
 use crate::configs::Configs;
 use crate::credentials::Reloader;
 use crate::member::{BoundMember, MemberOptions, MemberSetup};
+use crate::members::Members;
 use crate::servable::Servable;
-use crate::service::members::Members;
+use crate::service::launcher::{Launcher, PlannedServer};
 
 const PASSWORD_FLAG: &str = "--http-password-file";
 
@@ -137,16 +138,16 @@ pub(super) async fn start<S: Servable>(
     options: ServeOptions,
     configs: Configs,
     engine: EngineName,
-    members: &mut Members<'_, S>,
+    launcher: &Launcher<'_, S>,
+    members: &mut Members<S>,
 ) -> Result<(), Explanation> {
     let gateway = options.gateway_listen.clone();
-    let mut setup = load(options, configs, members.state().is_on_disk())?;
+    let mut setup = load(options, configs, launcher.is_on_disk)?;
     setup.default_engine = engine;
-    let gateway = members.prepare(&mut setup, gateway.as_deref())?;
-    let gateway = gateway.as_deref();
+    let servers = launcher.prepare(&mut setup, gateway, 0)?;
     setup.credentials.reloader().reload_on_sighup()?;
     let member = setup.bind().await?;
-    let ports = ports(&member, gateway);
+    let ports = ports(&member, &servers);
     let options = member.setup.options.clone();
     // A standby machine may wait for ever, and the service manager must not end it for that.
     if options.uses_discovery() {
@@ -154,27 +155,27 @@ pub(super) async fn start<S: Servable>(
         tracing::info!("looking for cluster {} at {seeds}", options.common.cluster);
         systemd::notify_ready();
     }
-    let node = members.start(member, gateway).await?;
-    announce(members.program(), &node, &options, &ports);
-    systemd::notify_ready();
+    let node = launcher.start(members, member, &servers).await?;
+    announce(launcher.program, &node, &options, &ports);
     Ok(())
 }
 
 /// Lists the addresses that the member listens on.
-fn ports(member: &BoundMember, gateway: Option<&str>) -> String {
+fn ports<S: Servable>(member: &BoundMember, servers: &[PlannedServer<'_, S>]) -> String {
     let options = &member.setup.options;
     let peers = member.peer_address().to_string();
     let ports = [
         ("members", Some(peers.as_str())),
         ("clients", options.client_listen.as_deref()),
-        ("the gateway", gateway),
         ("the status page", options.page.http.as_deref()),
         ("the status page with TLS", options.page.https.as_deref()),
     ];
     let open = ports
         .into_iter()
         .filter_map(|(user, address)| Some(format!("{user} on {}", address?)));
-    open.collect::<Vec<_>>().join(", ")
+    let servers = servers.iter();
+    let servers = servers.map(|server| format!("{} on {}", server.name(), server.address));
+    open.chain(servers).collect::<Vec<_>>().join(", ")
 }
 
 fn announce<S: Servable>(program: &str, node: &Node<S>, options: &MemberOptions, ports: &str) {

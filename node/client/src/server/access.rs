@@ -383,16 +383,17 @@ impl HttpAccess {
         self.0.tls.is_some()
     }
 
-    /// Runs the TLS handshake for HTTP/1.1, if TLS is configured. Also returns the permission that
-    /// the client has without a secret, and the grant of its certificate. A plaintext connection is
-    /// returned unchanged, so that the caller can refuse the client with a reason.
+    /// Runs the TLS handshake with the ALPN `protocols`, if TLS is configured. Also returns the
+    /// permission that the client has without a secret, and the grant of its certificate. A plaintext
+    /// connection is returned unchanged, so that the caller can refuse the client with a reason.
     pub async fn secure(
         &self,
         stream: ByteStream,
+        protocols: &[&str],
     ) -> io::Result<(Socket<ByteStream>, Option<Permission>, Grant)> {
         let socket = match &self.0.tls {
             Some(tls) => {
-                let accepted = tls.secure_http(stream).await;
+                let accepted = tls.secure_http(stream, protocols).await;
                 accepted.map_err(|error| self.0.refusals.record_accept(error))?
             }
             None => Socket::Plain(stream),

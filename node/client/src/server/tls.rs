@@ -242,11 +242,12 @@ impl ListenerTls {
         policy.accept(stream, || self.config()).await
     }
 
-    /// Runs the TLS handshake for HTTP/1.1, and requests a client certificate as the client port
-    /// does. Returns the connection unchanged if it may begin with an HTTP method.
+    /// Runs the TLS handshake with the ALPN `protocols`, and requests a client certificate as the
+    /// client port does. Returns the connection unchanged if it may begin with an HTTP method.
     pub(crate) async fn secure_http(
         &self,
         stream: ByteStream,
+        protocols: &[&str],
     ) -> Result<Socket<ByteStream>, AcceptError> {
         let policy = AcceptPolicy {
             is_plaintext: Some(|first| first.is_some_and(|byte| byte.is_ascii_alphabetic())),
@@ -254,7 +255,8 @@ impl ListenerTls {
         };
         let config = || {
             let mut config = self.custom_config();
-            Arc::make_mut(&mut config).alpn_protocols = vec![HTTP.to_vec()];
+            let protocols = protocols.iter().map(|name| name.as_bytes().to_vec());
+            Arc::make_mut(&mut config).alpn_protocols = protocols.collect();
             config
         };
         policy.accept(stream, config).await

@@ -54,7 +54,7 @@ fn main<S: Servable>(state: &State<S>, words: &[String]) -> ExitCode {
         clap::Command::new(program.clone()).subcommands(subcommands(program, state.is_on_disk()));
     let matches = root.clone().get_matches_from(words);
     let (name, matches) = matches.subcommand().unwrap();
-    run(program, state, root, name, matches)
+    run(program, &state.clone().into(), root, name, matches)
 }
 
 /// A working directory, and the endpoint of the member that was started last.
