@@ -167,7 +167,7 @@ const COMMON: [&str; 7] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 20] = [
+const LEAVES: [&str; 21] = [
     "quorate-tests",
     "released",
     "tidy",

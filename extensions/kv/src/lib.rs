@@ -49,7 +49,7 @@
 //! | `state` | the state machine and its commands, without network or disk |
 //! | `protocol` | RESP, and the translation of Redis commands to commands of the state machine |
 //! | `server` | the Redis listener and its connections |
-//! | `member` | a member of `quorate-service` with the Redis listeners, on a dedicated thread |
+//! | `member` | adds the Redis listeners to a member of `quorate-service` |
 //! | `format` | the readers of cluster names in stored data |
 //! | `cli` | the command line and its subcommands |
 

@@ -1,7 +1,6 @@
 //! [`Members`]: starts, runs and stops the members of a process with their jobs.
 
 use std::future::poll_fn;
-use std::pin::pin;
 use std::thread;
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ impl<S: Queryable> Members<S> {
         let runtime = self.runtime_for(member.placement().await?.id).await?;
         let jobs = &mut self.jobs;
         let member = {
-            let mut start = pin!(member.start_with(&self.state, |node| open(node, jobs)));
+            let mut start = Box::pin(member.start_with(&self.state, |node| open(node, jobs)));
             // The tasks and the sockets belong to the runtime that is current when they are created.
             let start = poll_fn(|cx| {
                 let _context = runtime.enter();

@@ -13,7 +13,8 @@ mod serve;
 use std::env;
 use std::process::ExitCode;
 
-use quorate_program::Explanation;
+use quorate_program::{Explanation, life_cycle, signals};
+use tokio::runtime::Builder;
 
 use crate::console;
 use options::{Options, Subcommand};
@@ -23,18 +24,27 @@ use options::{Options, Subcommand};
 ///
 /// Creates its own tokio runtime, so the caller must not be inside a runtime. Exits the process on
 /// `--help`, `--version` and invalid arguments.
-#[tokio::main(flavor = "current_thread")]
-pub async fn run(program: &str) -> ExitCode {
-    quorate_program::signals::exit_by_default();
-    let mut options = Options::read(program, env::args_os()).unwrap_or_else(|error| error.exit());
+pub fn run(program: &str) -> ExitCode {
+    signals::exit_by_default();
+    let options = Options::read(program, env::args_os()).unwrap_or_else(|error| error.exit());
     if let Some(store) = options.store_options() {
         store.log.init();
     }
     for warning in &options.warnings {
         tracing::warn!("{warning}");
     }
+    match life_cycle::block_on(Builder::new_current_thread(), execute(options)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(message) => {
+            console::fail(message);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn execute(mut options: Options) -> Result<(), Explanation> {
     cluster_name::resolve(&mut options).await;
-    let outcome = match options.subcommand {
+    match options.subcommand {
         None => serve::run_three(options).await,
         Some(Subcommand::Serve(node)) => serve::run_one(node).await,
         Some(Subcommand::Node(node)) => match node.check_listed() {
@@ -52,12 +62,5 @@ pub async fn run(program: &str) -> ExitCode {
         Some(Subcommand::Credentials(options)) => credentials::run(&options),
         Some(Subcommand::Replay(options)) => replay::list(&options),
         Some(Subcommand::Rehearse(options)) => replay::rehearse(options),
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(message) => {
-            console::fail(message);
-            ExitCode::FAILURE
-        }
     }
 }

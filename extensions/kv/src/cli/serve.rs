@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use quorate::Status;
 use quorate::runtime::Role;
 use quorate_program::{Explanation, systemd};
-use quorate_service::{Configs, MemberOptions, MemberSetup, Peer, Termination};
-use tokio::sync::watch;
+use quorate_service::internal::Members;
+use quorate_service::{Configs, MemberOptions, MemberSetup, Peer, State};
 
 use crate::cli::options::{NodeOptions, Options};
 use crate::console;
-use crate::member::{Phase, RedisPorts, RunningMember, reached};
+use crate::member::RedisPorts;
+use crate::state::store::Store;
 
 const IDS: [u16; 3] = [1, 2, 3];
 
@@ -20,17 +21,26 @@ const fn port(first: u16, id: u16) -> u16 {
     first + (id - 1)
 }
 
+fn members() -> Members<Store> {
+    Members::new(State::in_memory(Store::default)).on_own_threads()
+}
+
 /// Runs a cluster of three members in this process. The members communicate over TCP.
 pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
+    members()
+        .run(async |members| start_three(&options, members).await)
+        .await
+}
+
+async fn start_three(options: &Options, members: &mut Members<Store>) -> Result<(), Explanation> {
     console::print(format_args!("data in {}", options.data.display()));
     let loaded =
-        IDS.map(|id| load_local(&options, id).map_err(|error| of_node(Some(id.into()), error)));
+        IDS.map(|id| load_local(options, id).map_err(|error| of_node(Some(id.into()), error)));
     let (ports, setups): (Vec<_>, _) = loaded.into_iter().collect::<Result<_, _>>()?;
-    let members = MemberSetup::bind_together(setups).await?;
-    let phase = watch::Sender::new(Phase::Serving);
-    let mut running = Vec::new();
-    for (id, (ports, member)) in IDS.into_iter().zip(ports.into_iter().zip(members)) {
-        running.push(ports.start(member, phase.clone()).await?);
+    let bound = MemberSetup::bind_together(setups).await?;
+    let mut nodes = Vec::new();
+    for (id, (ports, member)) in IDS.into_iter().zip(ports.into_iter().zip(bound)) {
+        nodes.push(ports.start(member, members).await?);
         let port = port(options.port, id);
         console::print(format_args!("node {id} serves on 127.0.0.1:{port}"));
     }
@@ -39,8 +49,8 @@ pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
             "status pages: http://localhost:{port} and the two ports after it"
         ));
     }
-    let leader = running[0].node.wait_for_leader().await?;
-    let has_leader = running[0].node.status().role != Role::Peer;
+    let leader = nodes[0].wait_for_leader().await?;
+    let has_leader = nodes[0].status().role != Role::Peer;
     let leader_text = if has_leader {
         format!("node {leader} leads")
     } else {
@@ -50,9 +60,8 @@ pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
         "{leader_text}; try: redis-cli -p {} set greeting hello",
         options.port
     ));
-    let termination = Termination::new()?;
     console::print(format_args!("Ctrl-C stops them"));
-    run_until_stopped(running, phase, termination).await
+    Ok(())
 }
 
 /// Prepares member `id` of the three-member process. Its status page links to the other pages.
@@ -80,6 +89,12 @@ fn load_local(options: &Options, id: u16) -> Result<(RedisPorts, MemberSetup), E
 
 /// Runs a single member.
 pub(crate) async fn run_one(options: NodeOptions) -> Result<(), Explanation> {
+    members()
+        .run(async |members| Box::pin(start_one(options, members)).await)
+        .await
+}
+
+async fn start_one(options: NodeOptions, members: &mut Members<Store>) -> Result<(), Explanation> {
     let NodeOptions {
         listen,
         tls_listen,
@@ -93,24 +108,15 @@ pub(crate) async fn run_one(options: NodeOptions) -> Result<(), Explanation> {
         RedisPorts::load(listen, tls_listen, member.clone(), &store, configure).map_err(of_node)?;
     let listen = ports.address().to_owned();
     setup.credentials.reloader().reload_on_sighup()?;
-    let mut termination = Termination::new()?;
-    let phase = watch::Sender::new(Phase::Serving);
     let cluster = &member.common.cluster;
-    let start = Box::pin(async {
-        let bound = setup.bind().await.map_err(of_node)?;
-        if member.uses_discovery() {
-            let seeds = member.discovery.seeds.join(", ");
-            console::print(format_args!("looks for cluster {cluster} at {seeds}"));
-            // A standby machine may wait for ever.
-            systemd::notify_ready();
-        }
-        ports.start(bound, phase.clone()).await
-    });
-    // Reading a long log must not delay the exit. The log survives an exit at any point.
-    let Some(running) = termination.unless_requested(start).await.transpose()? else {
-        return Ok(());
-    };
-    let status = running.node.status();
+    let bound = setup.bind().await.map_err(of_node)?;
+    if member.uses_discovery() {
+        let seeds = member.discovery.seeds.join(", ");
+        console::print(format_args!("looks for cluster {cluster} at {seeds}"));
+        // A standby machine may wait for ever.
+        systemd::notify_ready();
+    }
+    let status = ports.start(bound, members).await?.status();
     if member.is_listed() && !member.join {
         warn_if_peers_differ(&status, &member.peers);
     }
@@ -120,8 +126,7 @@ pub(crate) async fn run_one(options: NodeOptions) -> Result<(), Explanation> {
         status.engine,
         member.data.display()
     ));
-    systemd::notify_ready();
-    run_until_stopped(vec![running], phase, termination).await
+    Ok(())
 }
 
 /// Puts the member's ID in front of `error`. With discovery, the ID may not be known yet.
@@ -142,23 +147,4 @@ fn warn_if_peers_differ(status: &Status, peers: &[Peer]) {
             "--peer names the members {listed:?}, but the log has {logged:?}; the log takes precedence, correct --peer"
         ));
     }
-}
-
-/// Waits for a signal or the failure of a member, and then stops all members. A second signal ends
-/// the wait for discovery.
-async fn run_until_stopped(
-    running: Vec<RunningMember>,
-    phase: watch::Sender<Phase>,
-    mut termination: Termination,
-) -> Result<(), Explanation> {
-    for next in [Phase::Leaving, Phase::Stopping] {
-        termination
-            .unless_requested(reached(&phase, Phase::Stopping))
-            .await;
-        phase.send_modify(|phase| *phase = next.max(*phase));
-    }
-    running
-        .into_iter()
-        .map(RunningMember::join)
-        .fold(Ok(()), Result::and)
 }

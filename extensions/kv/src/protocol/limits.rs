@@ -90,8 +90,7 @@ impl Limits {
     /// Raises the limit of open files as far as the system allows. Each of the two client ports may
     /// use a quarter of the file descriptors. The rest is for the log, snapshots and peers.
     pub(crate) fn effective(self) -> (Self, Vec<String>) {
-        // A system that reports no limit is treated as unlimited.
-        let files = rlimit::increase_nofile_limit(u64::MAX).unwrap_or(u64::MAX);
+        let files = quorate_program::life_cycle::raise_descriptor_limit();
         let (mut limits, warnings) = self.within(files);
         limits.memory_bytes = memory_limit_bytes();
         let shares = MemoryShares::of(limits.memory_bytes);

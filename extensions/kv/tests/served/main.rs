@@ -9,6 +9,8 @@ mod backups;
 mod client_behaviour;
 mod clients;
 mod console;
+#[cfg(target_os = "linux")]
+mod containers;
 mod crashes;
 mod credentials;
 mod differential;

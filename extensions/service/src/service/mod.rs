@@ -484,7 +484,14 @@ impl<S: Servable> Definition<S> {
         let mut configs = self.configs.clone();
         configs.read(matches);
         self.run_members(matches, async |launcher, members| {
-            serve::start(options, configs, self.engine, launcher, members).await
+            Box::pin(serve::start(
+                options,
+                configs,
+                self.engine,
+                launcher,
+                members,
+            ))
+            .await
         })
     }
 
