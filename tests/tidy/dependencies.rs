@@ -91,6 +91,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-client",
             "quorate-consensus-api",
             "quorate-durable",
+            "quorate-net",
             "quorate-node",
         ],
         &["quorate-storage-file", "quorate-testkit"],
@@ -166,7 +167,7 @@ const COMMON: [&str; 7] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 20] = [
+const LEAVES: [&str; 21] = [
     "quorate-tests",
     "released",
     "tidy",
@@ -181,6 +182,7 @@ const LEAVES: [&str; 20] = [
     "quorate-service",
     "quorate-etcd",
     "reminders",
+    "grpc-service",
     "http-service",
     "own-port",
     "disk-state",

@@ -38,6 +38,8 @@ mod error;
 pub mod http_port;
 mod idempotency;
 mod json;
+#[cfg(feature = "program")]
+pub(crate) mod own_listener;
 mod requests;
 mod response;
 mod routes;
