@@ -282,4 +282,6 @@ pub struct Findings {
     /// The address of the member's client listener, as `host:port`. An unspecified host, such as
     /// `0.0.0.0`, stands for the host at which the other members reach this member.
     pub client_address: Option<String>,
+    /// Whether the part that manages the members, such as discovery, never gives this member a vote.
+    pub is_permanent_learner: bool,
 }

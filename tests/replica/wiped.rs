@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::admin::Membership;
 use quorate::engine::Engine;
 use quorate::machine::Index;
-use quorate::{Error, NodeId};
+use quorate::{Error, NodeConfig, NodeId};
 use quorate_node::AdminRequest;
 
 use crate::replica::trio::{STEP, Trio};
@@ -60,7 +60,7 @@ pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     );
     let warnings = trio.replica(1).warnings().join("\n");
     assert!(
-        warnings.contains("bring the old disk back, or remove node 1 and add it again"),
+        warnings.contains("run `quorate remove 1` and `quorate add 1 ADDRESS`"),
         "{warnings}"
     );
     trio.connect(&[1, 2, 3]);
@@ -189,6 +189,8 @@ pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
     );
     trio.connect(&[1, 2, 3]);
     trio.decide(1, 2);
+    let warnings = trio.replica(1).warnings().join("\n");
+    assert!(!warnings.contains("bootstrap with fewer"), "{warnings}");
 }
 
 /// The initial members were started with different member lists. A node that waits for a member
@@ -293,6 +295,117 @@ pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     assert_eq!(trio.applied(1), trio.applied(2), "{}", E::NAME);
     trio.connect(&[1, 2]);
     trio.decide(2, 4);
+}
+
+/// Returns a cluster whose nodes have had `rejoin_if_empty` since their first start, with command 1.
+fn rejoining_trio<E: Engine>() -> Trio<E> {
+    let mut trio = Trio::with_config(0, NodeConfig::default().rejoin_if_empty(true));
+    trio.decide(1, 1);
+    trio
+}
+
+/// Returns whether node `at` knows node `id` as a voter with its current disk.
+fn votes<E: Engine>(trio: &Trio<E>, at: u64, id: u64) -> bool {
+    let members = trio.replica(at).engine().membership();
+    members.is_voter(NodeId(id)) && members.store(NodeId(id)) == Some(trio.disk(id).id)
+}
+
+/// Waits until the emptied node `id` votes, which it must not do without command 1.
+fn assert_rejoins<E: Engine>(trio: &mut Trio<E>, id: u64) {
+    trio.advance_until(|trio| (1..=3).any(|at| votes(trio, at, id)));
+    trio.advance(STEP);
+    assert!(trio.applied(id).contains(&1), "{}", E::NAME);
+    trio.advance_until(|trio| (1..=3).all(|at| votes(trio, at, id)));
+}
+
+pub(crate) fn emptied_node_is_readmitted_before_it_votes<E: Engine>() {
+    let mut trio = one_disk_of_two_is_lost::<E>();
+    trio.config.rejoin_if_empty = true;
+    trio.start_on_new_disk(1);
+    trio.connect(&[1, 3]);
+    assert_nothing_is_lost(&mut trio);
+    assert_rejoins(&mut trio, 1);
+    trio.connect(&[1, 2]);
+    trio.decide(2, 4);
+    let warnings = [1, 2].map(|id| trio.replica(id).warnings().join("\n"));
+    assert!(!warnings.concat().contains("remove 1"), "{warnings:?}");
+}
+
+/// The two volumes have only failed to mount, so the cluster continues once they are back.
+pub(crate) fn emptied_majority_forms_no_cluster<E: Engine>() {
+    for connected in [&[1, 2, 3][..], &[1, 2]] {
+        let mut trio = rejoining_trio::<E>();
+        let disks = [1, 2].map(|id| (id, trio.disk(id).clone()));
+        (1..=2).for_each(|id| trio.start_on_new_disk(id));
+        trio.connect(connected);
+        for _ in 0..2 {
+            (1..=3).for_each(|id| trio.propose(id, 2));
+            trio.advance(LONG);
+            assert!(!trio.is_answered(2), "{}", E::NAME);
+            for id in 1..=2 {
+                assert!(trio.applied(id).is_empty() && !votes(&trio, id, id));
+                trio.start(id, trio.disk(id).clone());
+            }
+        }
+        for (id, disk) in disks {
+            trio.start(id, disk);
+        }
+        trio.connect(&[1, 2, 3]);
+        trio.decide(1, 3);
+        assert!(trio.applied(1).contains(&1), "{}", E::NAME);
+    }
+}
+
+pub(crate) fn emptied_node_rejoins_after_interruption_at_any_step<E: Engine>() {
+    for is_emptied_again in [false, true] {
+        for rounds in 0.. {
+            let mut trio = rejoining_trio::<E>();
+            let id = trio.leader_of(1) % 3 + 1;
+            trio.start_on_new_disk(id);
+            for _ in 0..rounds {
+                trio.now = trio.now + STEP * 3;
+                trio.round();
+            }
+            if (1..=3).any(|at| votes(&trio, at, id)) {
+                assert!(rounds > 10, "{}: only {rounds} rounds", E::NAME);
+                break;
+            }
+            assert!(rounds < 500, "{}: the node does not rejoin", E::NAME);
+            if is_emptied_again {
+                trio.start_on_new_disk(id);
+            } else {
+                trio.start(id, trio.disk(id).clone());
+            }
+            assert_rejoins(&mut trio, id);
+        }
+    }
+}
+
+/// If the cluster recorded the store, the restarted node would take itself for an initial voter.
+pub(crate) fn emptied_node_is_not_recorded_before_its_first_write<E: Engine>() {
+    let mut trio = rejoining_trio::<E>();
+    let lost = trio.disk(1).id;
+    trio.start_on_new_disk(1);
+    trio.stall(1);
+    trio.advance(LONG);
+    let members = trio.replica(2).engine().membership();
+    assert_eq!(members.store(NodeId(1)), Some(lost), "{}", E::NAME);
+    trio.start(1, trio.disk(1).clone());
+    trio.resume_disks();
+    assert_rejoins(&mut trio, 1);
+}
+
+/// The volume had failed to mount, and returns after its node has rejoined on another disk.
+pub(crate) fn replaced_disk_is_not_readmitted<E: Engine>() {
+    let mut trio = rejoining_trio::<E>();
+    let replaced = trio.disk(1).clone();
+    trio.start_on_new_disk(1);
+    assert_rejoins(&mut trio, 1);
+    let current = trio.disk(1).id;
+    trio.start(1, replaced);
+    trio.advance(LONG);
+    let members = trio.replica(2).engine().membership();
+    assert_eq!(members.store(NodeId(1)), Some(current), "{}", E::NAME);
 }
 
 /// A leader without a quorum has a full queue of admin requests. The quarantined node retries, and

@@ -125,6 +125,23 @@ fn sample<E: Engine>() {
     );
 }
 
+fn emptied_members_rejoin_under_faults<E: Engine>() {
+    let mut readmitted = 0;
+    for seed in 0..60 {
+        let mut plan = plan(seed, 8000);
+        plan.faults = Some(Faults {
+            disk_wipe_every_ms: 500,
+            change_every_ms: 0,
+            down_max_ms: 200,
+            ..plan.faults()
+        });
+        let counts = in_model::<E>(&plan).counts;
+        readmitted += counts.get("empty members readmitted").unwrap_or(&0);
+    }
+    println!("engine {}: {readmitted} readmitted", E::NAME);
+    assert!(readmitted > 0);
+}
+
 fn rollbacks_of_whole_disks_are_found<E: Engine>() {
     let marks = ["whole disks rolled back", "committed entries replaced"];
     let mut hits = [0; 2];
@@ -234,6 +251,7 @@ fn healthy_cluster_has_no_unknown_outcome<E: Engine>() {
 
 quorate_tests::on_every_engine! { quorate_tests::each:
     #[ignore = "takes long"] sample,
+    #[ignore = "takes long"] emptied_members_rejoin_under_faults,
     #[ignore = "takes long"] same_seed_gives_same_trace,
     #[ignore = "takes long"] node_after_long_downtime_restores_snapshot,
     #[ignore = "takes long"] corruption_after_clean_shutdown_is_refused,

@@ -1,10 +1,10 @@
 //! [`StorageError`]: the errors of a log storage or a snapshot storage.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
-use quorate_text::program_name;
+use quorate_text::{program_name, shell_word};
 use thiserror::Error;
 
 use crate::explanation::{Explain, Explanation};
@@ -115,12 +115,12 @@ impl Explain for StorageError {
                     file.display()
                 ));
                 match remedy {
-                    Some(remedy) => damage.with_remedy(remedy),
+                    Some(remedy) => damage.with_remedy(remedy.text(file.parent())),
                     None => damage,
                 }
             }
-            Self::Moved { path, property, recorded, current, copy, remedy } => Explanation::new(format!(
-                "{} was copied or moved, or its file system has changed: its {property} was {recorded}, and is now {current} (copy ID {copy})",
+            Self::Moved { path, property, copy, remedy, .. } => Explanation::new(format!(
+                "{} was copied or moved, or its file system has changed: its {property} differs (copy ID {copy})",
                 path.display()
             ))
             .with_remedy(remedy),
@@ -203,26 +203,30 @@ pub enum CorruptionRemedy {
     ReplaceSnapshot,
 }
 
+impl CorruptionRemedy {
+    /// Returns the remedy for the log in `directory`, if that is known.
+    fn text(self, directory: Option<&Path>) -> String {
+        let Self::Quarantine { store } = self else {
+            return "a node replaces this file automatically: from its state while it runs, or from \
+                    another member when it starts"
+                .to_owned();
+        };
+        let program = program_name();
+        let directory = match directory.and_then(Path::to_str) {
+            Some("") => ".".to_owned(),
+            Some(directory) => shell_word(directory),
+            None => "DIRECTORY".to_owned(),
+        };
+        let store = store.map_or_default(|store| format!(" (store {store})"));
+        format!(
+            "run `{program} log quarantine {directory}`, and the node rejoins its cluster; if no majority \
+             is left to readmit it, `{program} log truncate` saves the data before the damage{store}"
+        )
+    }
+}
+
 impl fmt::Display for CorruptionRemedy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Quarantine { store } => {
-                let program = program_name();
-                write!(
-                    f,
-                    "to rejoin the cluster without this log, run `{program} log quarantine` on its \
-                     directory (the recovery mode Quarantine); if no majority is left to readmit it, \
-                     keep the directory: `{program} log truncate` saves the data before the damage",
-                )?;
-                match store {
-                    Some(store) => write!(f, " (this is store {store})"),
-                    None => Ok(()),
-                }
-            }
-            Self::ReplaceSnapshot => f.write_str(
-                "a node replaces this file automatically: from its state while it runs, or from \
-                 another member when it starts",
-            ),
-        }
+        f.write_str(&self.text(None))
     }
 }

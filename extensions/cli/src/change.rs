@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate::admin::{AdminClient, Membership};
+use quorate::health::ProblemKind;
 use quorate::{Error, NodeId};
 use quorate_program::{Explain, Explanation, address};
 use serde_json::json;
@@ -99,10 +100,10 @@ pub(crate) async fn execute(
             format!("Node {id} has a vote.")
         }
         Change::Remove { id, force } => {
-            let members = admin.members().await.map_err(|error| {
-                explain(&error)
-                    .with_context("nothing was changed, because the members cannot be read")
-            })?;
+            let members = match admin.members().await {
+                Ok(members) => members,
+                Err(error) => return Err(members_unreadable(admin, &error).await.into()),
+            };
             let unhealthy = if *force {
                 Vec::new()
             } else {
@@ -152,6 +153,19 @@ pub(crate) async fn execute(
         options.text_in_group(&done)
     };
     print(&format!("{done}\n")).map_err(Failure::after_change)
+}
+
+/// Explains that a removal could not read the members. Without a leader, the health has the cause.
+async fn members_unreadable(admin: &AdminClient, error: &Error) -> Explanation {
+    let mut explanation = explain(error);
+    if matches!(error, Error::NoLeader { .. })
+        && let Ok(health) = admin.health().await
+        && let Some(problem) = (health.problems.iter()).find(|it| it.kind == ProblemKind::NoLeader)
+    {
+        explanation = Explanation::new(&problem.cause);
+        explanation.remedy = Some(problem.remedy.clone()).filter(|remedy| !remedy.is_empty());
+    }
+    explanation.with_context("nothing was changed, because the members cannot be read")
 }
 
 /// Explains that `add` has added a learner, but has not promoted the learner.

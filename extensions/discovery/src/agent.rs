@@ -43,8 +43,7 @@ const NO_BOOTSTRAP: &str = "no member of an existing cluster responds, and this 
 
 /// The discovery state machine of a single machine.
 pub(crate) struct Agent {
-    /// Whether members are dialled at the addresses that gossip reports.
-    follows_moves: bool,
+    policy: Policy,
     state: State,
     gossip: Gossip,
     bootstrap: Bootstrap,
@@ -105,7 +104,7 @@ impl Agent {
         let vote = state.vote.clone();
         let initial = state.initial.clone();
         let mut agent = Self {
-            follows_moves: policy.follows_moves,
+            policy,
             bootstrap: Bootstrap::new(
                 state.machine,
                 profile.expected,
@@ -308,6 +307,7 @@ impl Agent {
                 node: self.node(),
                 address,
                 last_node: self.state.last_node,
+                rejoins: Some(self.policy.rejoins_if_empty),
             };
             self.outbox.push((to.endpoint, Datagram::Join(request)));
         }
@@ -327,8 +327,12 @@ impl Agent {
             address: machine.address.clone(),
             zone: machine.zone().map(str::to_owned),
         };
+        let (candidates, learners): (Vec<_>, Vec<_>) = alive
+            .iter()
+            .partition(|it| it.profile.as_deref().is_none_or(Profile::wants_vote));
         let view = View {
-            candidates: alive.iter().map(candidate).collect(),
+            candidates: candidates.into_iter().map(candidate).collect(),
+            learners: learners.iter().map(|learner| learner.id).collect(),
             seeds: self.seeds.clone(),
         };
         self.wait_reason = view
@@ -425,7 +429,7 @@ impl Agent {
                 continue;
             };
             self.state.last_node = self.state.last_node.max(node);
-            if machine.is_alive() && self.follows_moves {
+            if machine.is_alive() && self.policy.follows_moves {
                 peers.retain(|_, address| *address != machine.address);
                 peers.insert(node, machine.address.clone());
             } else if machine.is_alive() && self.is_adopted() {
@@ -459,7 +463,7 @@ impl Agent {
             Datagram::Bootstrap {
                 message: Message::Prepare(_) | Message::Accept(..),
                 ..
-            } if !self.gossip.profile().bootstraps && self.state.initial.is_none() => {}
+            } if !self.is_acceptor() && self.state.initial.is_none() => {}
             Datagram::Bootstrap {
                 from: machine,
                 message,
@@ -499,6 +503,13 @@ impl Agent {
         }
     }
 
+    /// Returns true if this machine takes part in a bootstrap. Only such a machine can become an
+    /// initial member, even if the proposer does not know its profile.
+    fn is_acceptor(&self) -> bool {
+        let profile = self.gossip.profile();
+        profile.bootstraps && profile.wants_vote()
+    }
+
     /// Returns this machine's node ID, once assigned.
     fn node(&self) -> Option<u64> {
         self.state.assigned_node()
@@ -529,7 +540,7 @@ impl Agent {
         } else {
             Vec::new()
         };
-        let followed = if self.follows_moves {
+        let followed = if self.policy.follows_moves {
             alive
         } else {
             Vec::new()

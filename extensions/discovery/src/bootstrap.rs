@@ -69,8 +69,10 @@ pub(crate) struct Candidate {
 /// The live machines and the seeds, according to gossip.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct View {
-    /// The live machines, including this machine.
+    /// The live machines that may vote. This machine may be among them.
     pub(crate) candidates: Vec<Candidate>,
+    /// The live permanent learners.
+    pub(crate) learners: Vec<MachineId>,
     pub(crate) seeds: Seeds,
 }
 
@@ -427,11 +429,16 @@ impl View {
             ));
         }
         // A silent seed may have the data of a cluster whose other machines have lost theirs.
-        let silent = self.seeds.count_incomplete(|machine| self.has(machine));
-        (silent > 0).then(|| {
-            format!(
+        let responds = |machine| self.has(machine) || self.learners.contains(&machine);
+        let silent = self.seeds.count_incomplete(responds);
+        if silent > 0 {
+            return Some(format!(
                 "a new cluster needs a response from every seed, and {silent} of them gave none"
-            )
+            ));
+        }
+        let voting_seeds = self.seeds.coverage(|machine| self.has(machine));
+        (!voting_seeds.is_majority()).then(|| {
+            "a new cluster needs a majority of seeds that may vote; remove the permanent learners from the seeds".to_owned()
         })
     }
 }

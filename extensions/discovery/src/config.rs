@@ -37,6 +37,14 @@ options! {
         /// the membership, once it has no vote. Set it if stopped machines usually do not return,
         /// as under an autoscaler.
         leave_on_stop: bool = [false] in [any],
+        /// Whether the machine is a permanent learner, which never gets a vote, and does not count
+        /// for `expected`. If it is a voter already, it gives its vote to a standby.
+        #[doc(alias = "read replica")]
+        learner: bool = [false] in [any],
+        /// Whether an empty machine that advertises the address of a dead member gets that member's
+        /// node ID. Also set the node's option `rejoin_if_empty`. If `false`, the machine waits
+        /// until that member is removed.
+        rejoin_if_empty: bool = [false] in [any],
         /// The node ID of a log that the machine already has, such as a restored log. Not needed
         /// for a `FileLog` in discovery's directory, which discovery recognizes.
         existing_node: Option<NodeId> = [None] in [any],

@@ -53,6 +53,10 @@ pub(crate) struct JoinRequest {
     pub(crate) address: String,
     /// The highest node ID known to the sender or the receiver. A new node gets a higher ID.
     pub(crate) last_node: u64,
+    /// Whether an empty sender takes the place of a dead member at its address. Release 0.1.3
+    /// neither sends nor reads this field.
+    #[serde(with = "crate::format::appended")]
+    pub(crate) rejoins: Option<bool>,
 }
 
 /// The response to a [`JoinRequest`].

@@ -52,6 +52,7 @@ struct Shared {
     policy: Policy,
     /// The kind of exit that `prepare_stop` tells the other machines about.
     departure: Departure,
+    is_permanent_learner: bool,
     /// The background tasks, which are aborted on drop.
     tasks: Mutex<JoinSet<()>>,
 }
@@ -126,6 +127,7 @@ impl DiscoveryConfig {
             voters: profile.voters,
             replace_after: self.replace_after,
             follows_moves,
+            rejoins_if_empty: self.rejoin_if_empty,
         };
         let agent = Agent::new(
             state,
@@ -175,6 +177,7 @@ impl DiscoveryConfig {
             waiting_for,
             policy,
             departure,
+            is_permanent_learner: self.learner,
             tasks: Mutex::new(supervisor),
         })))
     }
@@ -194,6 +197,7 @@ impl DiscoveryConfig {
             demotes: self.voters.is_some(),
             bootstraps: self.bootstrap,
             zone: self.zone.clone(),
+            departure: self.learner.then_some(Departure::Stopping),
             ..Profile::new(
                 self.expected,
                 self.voters.unwrap_or(self.expected.min(self.voters_max)),
@@ -278,9 +282,12 @@ impl Discovery {
             *policy,
         );
         let check = report_conditions(node, self.0.conditions.clone(), self.0.open_port.clone());
+        let is_learner = self.0.is_permanent_learner;
+        let role =
+            node.add_health_check(move |findings| findings.is_permanent_learner = is_learner);
         let assigned = assigned.clone();
         tokio::spawn(async move {
-            let _check = check;
+            let _checks = (check, role);
             task.run(request_receiver, assigned).await;
         });
         let _ = commands.send(Command::Follow(requests)).await;
@@ -453,6 +460,7 @@ mod tests {
             voters: 1,
             replace_after: None,
             follows_moves: true,
+            rejoins_if_empty: false,
         };
         tokio::spawn(
             Task::new(node.of_any_engine(), machines, commands, policy)

@@ -52,6 +52,7 @@ pub(crate) mod appended {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::datagram::JoinRequest;
     use crate::gossip::GossipMessage;
     use crate::machine::MachineId;
     use crate::profile::Origin;
@@ -79,6 +80,24 @@ mod tests {
         let digest = GossipMessage::Digest(5, None);
         assert_eq!(postcard::to_stdvec(&digest).unwrap(), [1, 5]);
         assert_eq!(postcard::from_bytes(&[1, 5]), Ok(digest));
+    }
+
+    #[test]
+    fn join_request_begins_with_that_of_last_release() {
+        for (rejoins, bytes) in [
+            (None, &b"\x07\0\x01a\x05"[..]),
+            (Some(true), b"\x07\0\x01a\x05\x01"),
+        ] {
+            let request = JoinRequest {
+                machine: MachineId(7),
+                node: None,
+                address: "a".to_owned(),
+                last_node: 5,
+                rejoins,
+            };
+            assert_eq!(postcard::to_stdvec(&request).unwrap(), bytes);
+            assert_eq!(postcard::from_bytes(bytes), Ok(request));
+        }
     }
 
     #[test]

@@ -11,4 +11,6 @@ pub(crate) struct Policy {
     pub(crate) replace_after: Option<Duration>,
     /// Whether members are dialled at the addresses that gossip reports.
     pub(crate) follows_moves: bool,
+    /// Whether this machine, while it is empty, takes the place of a dead member at its address.
+    pub(crate) rejoins_if_empty: bool,
 }

@@ -25,7 +25,8 @@ pub(crate) struct Profile {
     /// Whether the machine permits the bootstrap of a new, empty cluster.
     pub(crate) bootstraps: bool,
     pub(crate) zone: Option<String>,
-    /// The kind of exit, once the machine's process is about to exit.
+    /// Set while the machine wants no vote: once its process is about to exit, and from the start
+    /// on a permanent learner.
     pub(crate) departure: Option<Departure>,
     /// The identity and the age of the machine's cluster.
     pub(crate) origin: Origin,
@@ -45,12 +46,18 @@ impl Profile {
             origin,
         }
     }
+
+    /// Returns whether the machine may be given a vote.
+    pub(crate) const fn wants_vote(&self) -> bool {
+        self.departure.is_none()
+    }
 }
 
-/// The announcement that a machine's process exits. It holds until the machine starts again.
+/// The announcement that a machine wants no vote. It holds until the machine starts again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Departure {
-    /// The machine gives its vote to a standby, and stays a member.
+    /// The machine gives its vote to a standby, and stays a member. A permanent learner announces
+    /// the same, so that release 0.1.3 does not promote it either.
     Stopping,
     /// The machine gives its vote to a standby, and is then removed.
     Leaving,

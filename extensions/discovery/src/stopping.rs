@@ -18,7 +18,7 @@ pub(crate) fn awaits_handover(status: &Status, machines: &[Machine]) -> bool {
             Some(machine) => machine
                 .profile
                 .as_ref()
-                .is_none_or(|profile| profile.departure.is_none()),
+                .is_none_or(|profile| profile.wants_vote()),
             // Gossip may not have spread the node ID of a new machine yet.
             None => is_connected(status, *node),
         }

@@ -14,7 +14,7 @@ pub struct Member {
     pub node: String,
     /// The member's address for other members.
     pub address: Option<String>,
-    /// The member's role, as [`Role::as_str`] names it.
+    /// The member's role, as [`Role::as_str`] names it, or `permanent learner`.
     pub role: &'static str,
     /// The state of the reporting node's connection to the member.
     pub connection: Connection,
@@ -81,7 +81,10 @@ impl Member {
         member.zone.clone_from(&checked.zone);
         if let Some(report) = checked.report() {
             member.responds = true;
-            member.role = report.role.as_str();
+            member.role = match report.role {
+                Role::Learner if report.is_permanent_learner => "permanent learner",
+                role => role.as_str(),
+            };
             member.matched_index = member.matched_index.or(Some(report.commit.0));
             member.lag_entries = member.lag_entries.or(Some(checked.lag_entries));
             member.version.clone_from(&report.version);

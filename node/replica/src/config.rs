@@ -227,6 +227,12 @@ options! {
         /// every node can roll back. One node with this option holds back all nodes, but set
         /// it on every node. A new cluster begins with the version of its program.
         manual_finalize: bool = [false] in [any],
+        /// Whether a member that starts with an empty log asks its cluster for readmission, as after
+        /// a quarantine. It votes again once a running majority has readmitted it, and it has caught
+        /// up. If `false`, an operator must remove and add it, because an empty directory can be a
+        /// volume that failed to mount. A host's groups other than 0 ignore this option.
+        #[doc(alias("lost disk", "lost volume"))]
+        rejoin_if_empty: bool = [false] in [any],
         /// Seed for the random election timeouts. By default the seed is random.
         seed: Option<u64> = [None] in [0 ..],
     }

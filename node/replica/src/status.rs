@@ -100,13 +100,11 @@ impl fmt::Display for StoreRefusal {
                           another list of them)";
             return write!(f, "{cause}; {remedy}");
         }
-        let cause = format!(
-            "node {node} is known by another disk (store {known}) than the one it runs on (store {found}), \
-             which was wiped or is a copy, so its messages are refused"
-        );
+        let program = quorate_text::program_name();
+        let cause = format!("node {node} is known by another disk, so its messages are refused");
         let remedy = format!(
-            "bring the old disk back, or remove node {node} and add it again (in quarantine it is readmitted \
-             automatically)"
+            "bring the old disk back, or run `{program} remove {node}` and `{program} add {node} ADDRESS`. An empty node with \
+             --rejoin-if-empty, or in quarantine, is readmitted automatically"
         );
         write!(f, "{cause}; {remedy}")
     }

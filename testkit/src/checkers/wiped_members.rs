@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_consensus_api::{Engine, NodeId, Role};
+use quorate_consensus_api::{Engine, NodeId, Role, SnapshotMark};
 
 use super::{Checked, require};
 use crate::cluster::{Member, MemberPosition};
@@ -61,8 +61,12 @@ impl WipedMembers {
         };
         let summary = member.disk.outline();
         let role = engine.standing().role;
-        let is_empty =
-            summary.snapshot.is_none() && summary.hard_state.is_none() && summary.runs().is_empty();
+        // A node that rejoins records the end of its bootstrap, as a mark without members.
+        let has_no_members = summary
+            .snapshot
+            .as_ref()
+            .is_none_or(|mark| member.config.rejoin_if_empty && *mark == SnapshotMark::default());
+        let is_empty = has_no_members && summary.hard_state.is_none() && summary.runs().is_empty();
         let takes_part = !is_empty || matches!(role, Role::Leader | Role::Candidate);
         require(
             !takes_part,

@@ -50,7 +50,7 @@ pub struct Disk {
     /// Whether the disk reports that it replaced a lost disk. Its node then rejoins without an
     /// operator.
     pub(crate) is_substitute: bool,
-    /// Whether the node of a substitute disk has become a voter again.
+    /// Whether the node has rejoined with this disk, and has become a voter again.
     pub(crate) votes_again: bool,
 }
 

@@ -289,12 +289,17 @@ impl<E: Engine> Member<E> {
             .map(|running| running.replica.identity().store)
     }
 
-    /// Returns whether the node has a substitute disk and is a voter with that disk.
+    /// Returns whether the node asks for its readmission with a new disk.
+    pub(crate) const fn rejoins(&self) -> bool {
+        self.disk.is_substitute || (self.wiped && self.config.rejoin_if_empty)
+    }
+
+    /// Returns whether the node has asked for its readmission, and is a voter with its new disk.
     pub(crate) fn votes_again(&self) -> bool {
         let votes = |members: &Membership| {
             members.is_voter(self.id) && members.store(self.id) == self.store()
         };
-        self.disk.is_substitute
+        self.rejoins()
             && self
                 .engine()
                 .is_some_and(|engine| votes(engine.membership()))

@@ -60,7 +60,7 @@ const WITH_LEADERS: [&str; 6] = [
 ];
 
 /// Marks that need membership changes.
-const WITH_CHANGES: [&str; 10] = [
+const WITH_CHANGES: [&str; 11] = [
     "learners added",
     "voters promoted",
     "members removed",
@@ -70,6 +70,7 @@ const WITH_CHANGES: [&str; 10] = [
     "admin requests of unknown outcome",
     "wiped members added again",
     "quarantined members readmitted",
+    "empty members readmitted",
     "removed members shut down",
 ];
 

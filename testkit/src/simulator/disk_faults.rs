@@ -182,10 +182,11 @@ impl<E: Engine> Simulation<E> {
             down,
         );
         let can_change_members = E::CAPABILITIES.membership_change;
-        // A node with a substitute disk rejoins without an operator.
-        self.members[at].disk.is_substitute =
-            can_change_members && down.as_micros().is_multiple_of(2);
-        if can_change_members && !self.members[at].disk.is_substitute {
+        // A node with a substitute disk, or with `rejoin_if_empty`, rejoins without an operator.
+        let member = &mut self.members[at];
+        member.disk.is_substitute = can_change_members && down.as_micros().is_multiple_of(4);
+        member.config.rejoin_if_empty = can_change_members && down.as_micros() % 4 == 2;
+        if can_change_members && !member.rejoins() {
             let node = self.members[at].id;
             let wait = Duration::from_micros(rng.between(50_000, 2_000_000));
             self.queue.schedule_in(wait, SimEvent::Readmit { node });

@@ -419,7 +419,12 @@ impl<E: Engine> Simulation<E> {
         }
         if !member.disk.votes_again && member.votes_again() {
             member.disk.votes_again = true;
-            self.count("quarantined members readmitted");
+            let mark = if member.disk.is_substitute {
+                "quarantined members readmitted"
+            } else {
+                "empty members readmitted"
+            };
+            self.count(mark);
         }
         self.observe_status(at, before, status);
         self.checkers

@@ -239,7 +239,7 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
         refused
             .warnings
             .iter()
-            .any(|note| note.contains("remove node") && note.contains("add it again"))
+            .any(|note| note.contains(&format!("`quorate remove {wiped}` and `quorate add")))
     );
     let generation = remaining.status().generation;
     tokio::time::sleep(Duration::from_secs(5)).await;

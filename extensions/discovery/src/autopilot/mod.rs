@@ -5,7 +5,7 @@
 //! hint. Each step is a membership change that a majority must commit. A member counts as dead only
 //! if the leader's own connection to it has also been down for `replace_after`.
 //!
-//! A *standby* is a learner that has caught up, and so can take the vote of a voter.
+//! A *standby* is a learner that has caught up and wants a vote, and so can take that of a voter.
 
 mod presence_tracker;
 pub(crate) mod task;
@@ -36,6 +36,8 @@ pub(crate) use presence_tracker::PresenceTracker;
 pub(crate) struct ObservedMember {
     pub(crate) node: NodeId,
     pub(crate) is_voter: bool,
+    /// True for a learner that has lost its vote with its store, and requests its own promotion.
+    pub(crate) returns: bool,
     /// True for the node that runs this autopilot.
     pub(crate) is_local: bool,
     /// The address in the membership. Empty if none is recorded.
@@ -378,8 +380,9 @@ impl Autopilot {
             .iter()
             .find(|member| member.address == *address);
         let requested_node = request.node.map(NodeId);
-        // In order: a known member; a retry by a machine that was added but has never run; an
-        // address that belongs to another member; a removed machine that returns; a new machine.
+        // In order: a known member; a retry by a machine that was added but has never run; a member
+        // that has lost its data; an address that belongs to another member; a removed machine that
+        // returns; a new machine.
         let (step, reason) = match (requested_node, member_at_address) {
             (Some(node), _) if self.members.iter().any(|member| member.node == node) => {
                 let is_other = |it: &Machine| it.id != *machine && it.is_alive();
@@ -393,6 +396,7 @@ impl Autopilot {
             (None, Some(added)) if !added.has_store && !added.is_voter => {
                 return Admission::Member(added.node);
             }
+            (None, Some(lost)) if request.rejoins == Some(true) => return self.readmit(lost),
             (_, Some(ObservedMember { node, .. })) => match self.removal_reason(*node) {
                 Some(reason) => (
                     MembershipStep::Remove { dead: *node },
@@ -416,6 +420,19 @@ impl Autopilot {
             ),
         };
         self.admit_after(step, reason)
+    }
+
+    /// Gives the node ID of `lost` to an empty machine at its address. That changes no vote: the
+    /// members refuse the new store until they have demoted and readmitted the node.
+    fn readmit(&self, lost: &ObservedMember) -> Admission {
+        let ObservedMember { node, address, .. } = lost;
+        // The member may have moved, and its address may have been reused.
+        if lost.is_connected || self.machines_of(*node).any(Machine::is_alive) {
+            return Admission::Wait(format!(
+                "{address} is the address of node {node}; this machine takes its place once that node is silent"
+            ));
+        }
+        Admission::Member(*node)
     }
 
     fn admit_after(&self, step: MembershipStep, reason: String) -> Admission {

@@ -176,6 +176,7 @@ impl<S: StateMachine> Task<S> {
             ObservedMember {
                 node,
                 is_voter: members.is_voter(node),
+                returns: members.returns(node),
                 is_local: node == status.node,
                 address: members.address(node).unwrap_or_default().to_owned(),
                 dialled: connection.map_or_default(|it| it.address.to_string()),

@@ -2,12 +2,14 @@
 
 use super::*;
 use crate::machine::MachineId;
+use crate::profile::Profile;
 
 const AFTER: Duration = Duration::from_secs(60);
 const POLICY: Policy = Policy {
     voters: 3,
     replace_after: Some(AFTER),
     follows_moves: true,
+    rejoins_if_empty: false,
 };
 
 fn address(host: u64) -> String {
@@ -28,7 +30,7 @@ fn machine(node: u64, host: u64, suspected_for: Option<Duration>) -> Machine {
         endpoint,
         started_at: 0,
         cluster: None,
-        profile: None,
+        profile: Some(Profile::new(3, 3).into()),
     }
 }
 
@@ -37,6 +39,7 @@ fn members(disconnected: &[u64]) -> Vec<ObservedMember> {
     let member = |node| ObservedMember {
         node: NodeId(node),
         is_voter: node <= 3,
+        returns: false,
         is_local: node == 1,
         address: address(node),
         dialled: address(node),
@@ -65,8 +68,11 @@ fn observed(
     autopilot
 }
 
+/// Returns the next step. Gossip reports `machines`, and the learner while it is connected.
 fn step(members: &[ObservedMember], machines: &[Machine]) -> Option<MembershipStep> {
-    observed(AFTER, POLICY, members, machines)
+    let mut machines = machines.to_vec();
+    machines.extend(members[3].is_connected.then(|| machine(4, 4, None)));
+    observed(AFTER, POLICY, members, &machines)
         .next_step()
         .map(|(step, _)| step)
 }
@@ -170,11 +176,12 @@ fn leader_paused_restarts_disconnection_timers() {
 fn failed_step_does_not_block_other_steps() {
     let mut members = members(&[]);
     members[2].is_voter = false;
-    let mut autopilot = observed(Duration::ZERO, POLICY, &members, &[]);
+    let machines = [3, 4].map(|node| machine(node, node, None));
+    let mut autopilot = observed(Duration::ZERO, POLICY, &members, &machines);
     let [first, second] = [3, 4].map(|node| MembershipStep::Promote { node: NodeId(node) });
     autopilot.record_failure(Duration::ZERO, first.clone());
     assert_eq!(autopilot.next_step().unwrap().0, second);
-    autopilot.observe(BACKOFF, members, Vec::new());
+    autopilot.observe(BACKOFF, members, machines.to_vec());
     assert_eq!(autopilot.next_step().unwrap().0, first);
 }
 
@@ -185,6 +192,7 @@ fn admit_is_idempotent_and_displaces_no_live_member() {
         node: None,
         address: address(host),
         last_node: 5,
+        rejoins: None,
     };
     let admit = |members: &[ObservedMember], host| {
         observed(AFTER, POLICY, members, &[]).admit(&request(host))
@@ -204,4 +212,40 @@ fn admit_is_idempotent_and_displaces_no_live_member() {
         admit(&members(&[3]), 3),
         Admission::After(MembershipStep::Remove { dead: NodeId(3) }, _)
     ));
+}
+
+#[test]
+fn learner_that_returns_or_has_no_known_profile_is_not_promoted() {
+    let mut members = members(&[3]);
+    members[2].is_voter = false;
+    let step = |members: &[ObservedMember], profile| {
+        let machine = Machine {
+            profile,
+            ..machine(4, 4, None)
+        };
+        observed(Duration::ZERO, POLICY, members, &[machine]).next_step()
+    };
+    let profile = machine(4, 4, None).profile;
+    assert!(step(&members, profile.clone()).is_some());
+    assert_eq!(step(&members, None), None);
+    members[3].returns = true;
+    assert_eq!(step(&members, profile), None);
+}
+
+#[test]
+fn empty_machine_takes_id_of_member_only_once_that_is_silent() {
+    let request = JoinRequest {
+        machine: MachineId(99),
+        node: None,
+        address: address(3),
+        last_node: 5,
+        rejoins: Some(true),
+    };
+    let admit = |disconnected, suspected_for| {
+        let machines = [machine(3, 9, suspected_for)];
+        observed(Duration::ZERO, POLICY, &members(disconnected), &machines).admit(&request)
+    };
+    assert_eq!(admit(&[3], Some(BACKOFF)), Admission::Member(NodeId(3)));
+    assert!(matches!(admit(&[3], None), Admission::Wait(_)));
+    assert!(matches!(admit(&[], Some(BACKOFF)), Admission::Wait(_)));
 }

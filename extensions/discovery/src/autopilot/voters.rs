@@ -45,8 +45,10 @@ impl Autopilot {
     /// Returns the learners that can take a vote, or the vote of `outgoing`. Learners in zones with
     /// few voters come first.
     pub(super) fn standbys(&self, outgoing: Option<&ObservedMember>) -> Vec<&ObservedMember> {
+        // A machine whose profile is unknown may be a permanent learner.
         let is_ready = |it: &&ObservedMember| {
-            !it.is_voter && it.is_connected && it.is_caught_up && self.departure(it).is_none()
+            let wants_vote = self.profile(it).is_some_and(Profile::wants_vote);
+            wants_vote && !it.is_voter && !it.returns && it.is_connected && it.is_caught_up
         };
         let mut standbys: Vec<&ObservedMember> = self.members.iter().filter(is_ready).collect();
         let zones = self.zones_without(outgoing);
@@ -90,8 +92,8 @@ impl Autopilot {
             .collect()
     }
 
-    /// Returns the swaps that move the vote of a stopping machine to a standby. Machines that have
-    /// already exited come first.
+    /// Returns the swaps that move the vote of a stopping machine or of a permanent learner to a
+    /// standby. Machines that have already exited come first.
     pub(super) fn handovers(&self) -> Vec<Planned> {
         let mut stopping: Vec<&ObservedMember> = self
             .voters()
@@ -103,9 +105,12 @@ impl Autopilot {
                 voter: voter.node,
                 by: by.node,
             };
-            self.standbys(Some(voter))
-                .into_iter()
-                .map(move |by| (swap(by), format!("node {} stops", voter.node)))
+            self.standbys(Some(voter)).into_iter().map(move |by| {
+                (
+                    swap(by),
+                    format!("node {} stops, or is a permanent learner", voter.node),
+                )
+            })
         });
         swaps.collect()
     }

@@ -71,6 +71,7 @@ impl Simulation {
         let names: Vec<&[u64]> = seeds.chunks(1).collect();
         View {
             candidates,
+            learners: Vec::new(),
             seeds: crate::seeds::tests::seeds(&names, |machine| seen.contains(&machine)),
         }
     }

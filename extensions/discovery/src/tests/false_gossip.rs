@@ -64,6 +64,7 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
         voters: 3,
         replace_after: Some(Duration::from_secs(1)),
         follows_moves: true,
+        rejoins_if_empty: false,
     };
     let follow = |node: &Node<Jobs>| {
         let (requests, request_receiver) = mpsc::channel(8);
@@ -92,6 +93,7 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
             node,
             address: addresses[address].clone(),
             last_node: 0,
+            rejoins: None,
         };
         let _ = requests[round % 4].try_send((([127, 0, 0, 1], 9).into(), request));
         // Stop a node for a while, so that false gossip about it can affect the autopilot.

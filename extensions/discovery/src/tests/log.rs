@@ -256,6 +256,7 @@ impl Network {
         let member = |(node, entry): (&u64, &Entry)| ObservedMember {
             node: NodeId(*node),
             is_voter: entry.is_voter,
+            returns: false,
             is_local: process.node() == Some(*node),
             address: entry.address.clone(),
             dialled: process.hints.get(node).unwrap_or(&entry.address).clone(),

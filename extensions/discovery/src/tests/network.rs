@@ -85,6 +85,7 @@ impl Network {
                 voters: expected.min(VOTERS_MAX),
                 replace_after,
                 follows_moves: true,
+                rejoins_if_empty: false,
             },
             delay_max: Duration::from_millis(10),
             traffic: None,

@@ -50,6 +50,7 @@ fn machine_with_cluster_id_ignores_members_of_other_cluster() {
         voters: 1,
         replace_after: None,
         follows_moves: true,
+        rejoins_if_empty: false,
     };
     let state = State {
         machine: me,
@@ -102,6 +103,7 @@ fn machine_with_cluster_id_ignores_members_of_other_cluster() {
             node: None,
             address: String::new(),
             last_node: 0,
+            rejoins: None,
         };
         agent.receive(
             Duration::from_millis(1500),

@@ -214,3 +214,43 @@ fn successor_of_stopping_voter_comes_from_missing_zone() {
         );
     }
 }
+
+fn permanent_learner(network: &Network) -> Profile {
+    Profile {
+        zone: Some("far".to_owned()),
+        departure: Some(Departure::Stopping),
+        ..network.profile.clone()
+    }
+}
+
+#[test]
+fn permanent_learner_neither_bootstraps_nor_takes_a_vote() {
+    for seed in 0..10 {
+        let mut network = Network::new(seed, 3, Some(10 * SECOND));
+        // The learner is a seed, and may be the oldest machine.
+        network.start_with(0, None, permanent_learner(&network));
+        (1..3).for_each(|at| start_in_zone(&mut network, at, "a"));
+        network.run(15 * SECOND);
+        assert!(network.log.members.is_empty(), "seed {seed}");
+        start_in_zone(&mut network, 3, "a");
+        network.run(20 * SECOND);
+        assert_eq!(running_voters(&network), [1, 2, 3], "seed {seed}");
+        assert_eq!(network.log.members.len(), 4, "seed {seed}");
+        stop(&mut network, 3, Departure::Stopping, false);
+        network.run(30 * SECOND);
+        assert_eq!(running_voters(&network), [1, 2], "seed {seed}");
+    }
+}
+
+#[test]
+fn voter_restarted_as_permanent_learner_gives_vote_to_standby() {
+    for seed in 0..10 {
+        let mut network = formed(seed, 4, 3, None);
+        let voter = running_voters(&network)[1];
+        let profile = permanent_learner(&network);
+        restart_with(&mut network, voter, &profile);
+        network.run(5 * SECOND);
+        let voters = running_voters(&network);
+        assert!(voters.len() == 3 && !voters.contains(&voter), "seed {seed}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Discovery by gossip: machines with the same options form a cluster.
 
-mod machines;
+pub(crate) mod machines;
 mod restore;
 mod voters;
 

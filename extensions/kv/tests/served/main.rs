@@ -31,6 +31,7 @@ mod processes;
 mod read_levels;
 mod recovery;
 mod refusals;
+mod rejoining;
 mod repairs;
 mod replay;
 mod rotation;

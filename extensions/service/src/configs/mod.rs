@@ -80,8 +80,9 @@ impl Default for Configs {
 
 /// The options that get no flag, because another flag sets them, or because they are not for
 /// operators.
-const WITHOUT_FLAG: [&str; 18] = [
+const WITHOUT_FLAG: [&str; 21] = [
     "node.seed",
+    "node.rejoin-if-empty",
     "log.inline",
     "raft.priority",
     "status-page.password-option",
@@ -99,6 +100,8 @@ const WITHOUT_FLAG: [&str; 18] = [
     "discovery.follow-moves",
     "discovery.advertised",
     "discovery.existing-node",
+    "discovery.learner",
+    "discovery.rejoin-if-empty",
 ];
 
 impl Configs {

@@ -30,6 +30,11 @@ pub struct CommonOptions {
     /// readmitted and has caught up. Without this option, a node with a damaged log does not start.
     #[arg(long, help_heading = "Recovery")]
     pub rejoin_if_damaged: bool,
+    /// Rejoins the cluster if the data directory is empty. The node does not vote until a majority
+    /// has readmitted it and it has caught up. Without this option, an operator must remove and add
+    /// the node, because an empty directory can be a volume that failed to mount.
+    #[arg(long, help_heading = "Recovery")]
+    pub rejoin_if_empty: bool,
     /// Confirms that the data directory was copied or moved here, that it has the node's newest
     /// state, and that the original will never be used again. Not for a backup if the node has run
     /// since: the backup lacks its later votes and acknowledgements. The refusal prints the copy ID,
@@ -53,6 +58,8 @@ impl CommonOptions {
         if let Some(zone) = &self.zone {
             configs.node = configs.node.clone().zone(zone);
         }
+        configs.node.rejoin_if_empty |= self.rejoin_if_empty;
+        configs.discovery.rejoin_if_empty |= configs.node.rejoin_if_empty;
         if self.rejoin_if_damaged {
             configs.log.confirmed = RecoveryMode::Quarantine;
         } else if let Some(copy) = self.accept_moved_data {

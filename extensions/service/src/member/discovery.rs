@@ -15,6 +15,7 @@ use crate::member::common_options::CommonOptions;
 #[derive(Clone, Default, Debug, Args)]
 #[command(next_help_heading = "Discovery, instead of a list of members")]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct DiscoveryOptions {
     /// Finds the nodes by gossip, instead of --id and --peer. Lists the --peer-listen addresses of
     /// three or more machines of the cluster, the same on every machine. Gossip uses UDP on those
@@ -28,6 +29,10 @@ pub struct DiscoveryOptions {
     /// default, standbys are promoted up to --expect (at most 7), and no voter is demoted.
     #[arg(long, value_name = "COUNT", requires = "seeds")]
     pub voters: Option<usize>,
+    /// Makes this machine a permanent learner: it has all data, never gets a vote, and does not
+    /// count for --expect.
+    #[arg(long, requires = "seeds")]
+    pub learner: bool,
     /// Never bootstraps a new, empty cluster: the machine joins an existing cluster, or runs the
     /// log in --data. Set it on every machine for a restore or a recovery, and once a cluster
     /// exists.
@@ -68,6 +73,7 @@ impl DiscoveryOptions {
             .advertised(self.peer_advertise.clone())
             .follow_moves(self.follow_moves)
             .voters(self.voters)
+            .learner(self.learner)
             .zone(common.zone.clone())
             .bootstrap(!self.no_bootstrap)
             .leave_on_stop(self.leave_on_stop);

@@ -24,7 +24,7 @@ use crate::message::attachment::Attachment;
 use crate::message::peer_message::{NodeMessage, PeerMessage};
 
 use crate::context::stored_origin::StoredOrigin;
-use crate::context::warnings::Warnings;
+use crate::context::warnings::{Topic, Warnings};
 
 /// The shared state that a replica passes to each of its parts.
 #[derive(Debug)]
@@ -255,6 +255,12 @@ impl Context {
     pub(crate) fn warn(&mut self, warning: String) {
         self.warnings.now = self.now;
         self.warnings.warn(self.identity.node, &warning);
+    }
+
+    /// Logs a warning for the operator, and keeps it until its `topic` is cleared.
+    pub(crate) fn warn_about(&mut self, topic: Topic, warning: &str) {
+        self.warnings.now = self.now;
+        self.warnings.warn_about(self.identity.node, topic, warning);
     }
 }
 

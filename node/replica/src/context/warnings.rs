@@ -45,8 +45,18 @@ pub struct Warnings {
 #[derive(Debug)]
 struct Occurrence {
     at: Time,
-    /// Whether the warning reports a failed snapshot. No other warning evicts that warning.
-    is_snapshot_failure: bool,
+    topic: Option<Topic>,
+}
+
+/// The subject of a warning that is removed once its cause is gone.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Topic {
+    /// A snapshot has failed. No other warning evicts this warning.
+    SnapshotFailure,
+    /// The bootstrap waits for other members.
+    Bootstrap,
+    /// The store of this node ID is refused.
+    Store(NodeId),
 }
 
 impl Warnings {
@@ -68,20 +78,31 @@ impl Warnings {
 
     /// Warns of a failed snapshot. The warning stays until it is cleared.
     pub(crate) fn warn_of_snapshot_failure(&mut self, node: NodeId, cause: &str) {
-        self.warn(node, &format!("{SNAPSHOT_FAILED}{cause}"));
+        let warning = format!("{SNAPSHOT_FAILED}{cause}");
+        self.warn_about(node, Topic::SnapshotFailure, &warning);
         self.snapshot_failure = Some(cause.to_owned());
+    }
+
+    /// Keeps and logs a warning that [`clear`](Self::clear) can remove.
+    pub(crate) fn warn_about(&mut self, node: NodeId, topic: Topic, warning: &str) {
+        self.warn(node, warning);
         if let Some(newest) = self.occurrences.last_mut() {
-            newest.is_snapshot_failure = true;
+            newest.topic = Some(topic);
         }
     }
 
     /// Removes the warning about a failed snapshot.
     pub(crate) fn clear_snapshot_failure(&mut self) {
         self.snapshot_failure = None;
+        self.clear(|topic| topic == Topic::SnapshotFailure);
+    }
+
+    /// Removes the warnings about each topic that `is_over`.
+    pub(crate) fn clear(&mut self, is_over: impl Fn(Topic) -> bool) {
         while let Some(position) = self
             .occurrences
             .iter()
-            .position(|occurrence| occurrence.is_snapshot_failure)
+            .position(|occurrence| occurrence.topic.is_some_and(&is_over))
         {
             self.remove(position);
             self.count += 1;
@@ -111,7 +132,7 @@ impl Warnings {
         self.texts.push(warning.to_owned());
         self.occurrences.push(Occurrence {
             at: self.now,
-            is_snapshot_failure: false,
+            topic: None,
         });
         let now = self.now;
         self.lines.retain(|(at, _)| now < *at + LOG_WINDOW);
@@ -140,7 +161,7 @@ impl Warnings {
         // `max_by_key` returns the last maximum, so iterate from the newest to the oldest.
         let displaceable = (0..kinds.len())
             .rev()
-            .filter(|at| !self.occurrences[*at].is_snapshot_failure);
+            .filter(|at| self.occurrences[*at].topic != Some(Topic::SnapshotFailure));
         displaceable
             .max_by_key(|at| similar(*at))
             .unwrap_or_default()

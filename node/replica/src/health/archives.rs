@@ -142,16 +142,15 @@ impl Archives {
         };
         let reports: Vec<_> = self.0.values().map(with_current_lag).collect();
         let mut out = BytesMut::new();
-        if !reports.is_empty() {
-            reports.put(&mut out);
-            let gaps: Vec<_> = self.0.values().map(|known| known.gaps).collect();
-            gaps.put(&mut out);
-        }
+        reports.put(&mut out);
+        let gaps: Vec<_> = self.0.values().map(|known| known.gaps).collect();
+        gaps.put(&mut out);
         out
     }
 
     /// Adopts the newer reports in the result of another member's [`encode`](Self::encode).
-    pub(crate) fn merge(&mut self, now: Time, bytes: &[u8]) {
+    /// Returns the further bytes.
+    pub(crate) fn merge(&mut self, now: Time, bytes: &[u8]) -> Bytes {
         let mut from = Bytes::copy_from_slice(bytes);
         let reports = Vec::<(ArchiveReport, bool)>::take(&mut from).unwrap_or_default();
         // Release 0.1.3 sends no gaps.
@@ -173,6 +172,7 @@ impl Archives {
                 known.gaps.acknowledged = known.gaps.acknowledged.max(gaps.acknowledged);
             }
         }
+        from
     }
 
     /// Returns the lag of each monitored archive.

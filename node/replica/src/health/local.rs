@@ -114,6 +114,7 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
         directories,
         mut certificates,
         client_address,
+        is_permanent_learner,
         ..
     } = findings;
     if conditions
@@ -142,6 +143,7 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
     report.disk = disk;
     report.certificates = certificates;
     report.client_address = client_address;
+    report.is_permanent_learner = is_permanent_learner;
 }
 
 /// Converts a condition of `node` into a problem that starts at `now`, and shortens its texts.

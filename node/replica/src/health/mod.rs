@@ -216,7 +216,13 @@ impl Health {
 
     /// Returns the encoding for the client protocol.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        self.append_upgrade(postcard::to_stdvec(self).unwrap_or_default())
+        let mut encoded = self.append_upgrade(postcard::to_stdvec(self).unwrap_or_default());
+        let learners = self.reports().filter(|report| report.is_permanent_learner);
+        let learners: Vec<NodeId> = learners.map(|report| report.node).collect();
+        if !learners.is_empty() {
+            encoded.extend(postcard::to_stdvec(&learners).unwrap_or_default());
+        }
+        encoded
     }
 
     /// Decodes the result of [`encode`](Self::encode). Ignores further bytes, which later releases
@@ -224,7 +230,14 @@ impl Health {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
         let (health, rest) = postcard::take_from_bytes::<Self>(bytes)
             .map_err(|_| MessageError("an invalid health check"))?;
-        Ok(health.with_upgrade(rest))
+        let (mut health, rest) = health.with_upgrade(rest);
+        let learners: Vec<NodeId> = postcard::from_bytes(rest).unwrap_or_default();
+        for member in &mut health.members {
+            if let Contact::Reported(report) = &mut member.contact {
+                report.is_permanent_learner = learners.contains(&member.node);
+            }
+        }
+        Ok(health)
     }
 
     fn reports(&self) -> impl Iterator<Item = &MemberReport> + Clone {

@@ -63,6 +63,9 @@ pub struct MemberReport {
     /// The member's option [`manual_finalize`](crate::NodeConfig#structfield.manual_finalize).
     #[serde(skip)]
     pub manual_finalize: bool,
+    /// Whether discovery never gives the member a vote.
+    #[serde(skip)]
+    pub is_permanent_learner: bool,
     /// The milliseconds by which log time is ahead of the wall clocks, for the member's own
     /// metrics.
     #[serde(skip)]
@@ -141,6 +144,7 @@ impl MemberReport {
             problems: problems_in(status, wall),
             agreed_version: None,
             manual_finalize: false,
+            is_permanent_learner: false,
             log_time_ahead_ms: 0,
         }
     }

@@ -90,13 +90,15 @@ impl Health {
     }
 
     /// Adds the fields about upgrades from the bytes after the encoded health, if they have them.
-    pub(super) fn with_upgrade(mut self, rest: &[u8]) -> Self {
-        let fields: Vec<Option<UpgradeFields>> = postcard::from_bytes(rest).unwrap_or_default();
+    /// Also returns the bytes after those fields.
+    pub(super) fn with_upgrade(mut self, rest: &[u8]) -> (Self, &[u8]) {
+        let (fields, rest) =
+            postcard::take_from_bytes::<Vec<Option<UpgradeFields>>>(rest).unwrap_or_default();
         for (member, fields) in self.members.iter_mut().zip(fields) {
             if let Contact::Reported(report) = &mut member.contact {
                 report.set_upgrade_fields(fields);
             }
         }
-        self
+        (self, rest)
     }
 }

@@ -174,6 +174,7 @@ impl HealthChecks {
             let message: NodeMessage = PeerMessage::HealthReport { check_id };
             let mut bytes = report.encode();
             bytes.extend(checks.archives.encode(now));
+            bytes.push(report.is_permanent_learner.into());
             cx.send_with(to, &message, Bytes::from(bytes).into(), None);
         }
         checks.has_new_report = false;
@@ -321,8 +322,9 @@ impl HealthChecks {
             return;
         };
         match MemberReport::decode(&body.into_bytes()) {
-            Ok((report, archives)) if report.node == from => {
-                checks.archives.merge(cx.now, archives);
+            Ok((mut report, archives)) if report.node == from => {
+                let rest = checks.archives.merge(cx.now, archives);
+                report.is_permanent_learner = rest.first() == Some(&1);
                 let peer = checks.peers.entry(from).or_default();
                 peer.other_store = None;
                 peer.client_address.clone_from(&report.client_address);

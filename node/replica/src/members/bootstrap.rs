@@ -32,7 +32,9 @@ use quorate_text::program_name;
 
 use self::decision::BootstrapDecision;
 use crate::context::Context;
+use crate::context::warnings::Topic;
 use crate::members::handshake::other_cluster;
+use crate::members::readmission::rejoins_if_empty;
 use crate::members::{Members, names};
 use crate::message::hello::Hello;
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
@@ -87,6 +89,15 @@ pub(crate) struct EngineStart<O> {
     pub(crate) summary: LogSummary,
     /// The log writes that record the bootstrap.
     pub(crate) writes: Vec<Op>,
+}
+
+/// The reason why a node ends its bootstrap without becoming an initial member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum BootstrapExit {
+    /// A running cluster has added or readmitted this store.
+    Admitted,
+    /// A running cluster has recorded another store, which this empty store is to replace.
+    Rejoins,
 }
 
 /// The response of an initial member.
@@ -393,11 +404,12 @@ impl<O: Clone> Members<O> {
             let warning = obstacle.unwrap_or_else(|| bootstrap.warning_text(&[]));
             if bootstrap.last_warning != warning && self.stores.own_refusal().is_none() {
                 bootstrap.last_warning.clone_from(&warning);
-                cx.warn(if is_substitute {
+                let warning = if is_substitute {
                     damaged_log_warning(&bootstrap.missing())
                 } else {
                     warning
-                });
+                };
+                cx.warn_about(Topic::Bootstrap, &warning);
             }
         }
         for member in asked {
@@ -475,7 +487,7 @@ impl<O: Clone> Members<O> {
     }
 
     /// Handles a peer's verdict during the bootstrap, which says what the peer has recorded as this
-    /// node's store. Returns `true` if the node should stop bootstrapping and wait to be added.
+    /// node's store. Returns `Some` if the node should stop bootstrapping and wait to be added.
     pub(crate) fn verdict_in_bootstrap(
         &mut self,
         from: NodeId,
@@ -484,19 +496,16 @@ impl<O: Clone> Members<O> {
         hello: Hello,
         effective: &Membership,
         cx: &mut Context,
-    ) -> bool {
-        let Some(bootstrap) = self
+    ) -> Option<BootstrapExit> {
+        let bootstrap = self
             .bootstrap
             .as_mut()
-            .filter(|bootstrap| bootstrap.saving.is_none())
-        else {
-            return false;
-        };
+            .filter(|bootstrap| bootstrap.saving.is_none())?;
         let own_store = cx.identity.store;
         let is_known = verdict.accepts(cx.identity.store);
         // A restored log may continue only the cluster that began with the same state.
+        let is_restored = bootstrap.summary.snapshot_index() > Index::ZERO;
         let is_foreign = |origin: &Origin| {
-            let is_restored = bootstrap.summary.snapshot_index() > Index::ZERO;
             is_restored
                 && origin
                     .initial
@@ -509,11 +518,14 @@ impl<O: Clone> Members<O> {
                 cx.warn(other_cluster(from, None, foreign.map(|origin| origin.id)));
             }
             StoreVerdict::KnownBy(known) if known == own_store && self.stores.is_substitute() => {
-                return true;
+                return Some(BootstrapExit::Admitted);
             }
             StoreVerdict::KnownBy(_) if is_known => {
                 bootstrap.bootstrapped_by = Some(from);
                 bootstrap.record_response(from, store, hello);
+            }
+            StoreVerdict::KnownBy(_) if rejoins_if_empty(cx) && !is_restored => {
+                return Some(BootstrapExit::Rejoins);
             }
             StoreVerdict::KnownBy(known) => {
                 if foreign.is_some() && bootstrap.initial().is_voter(from) {
@@ -521,7 +533,7 @@ impl<O: Clone> Members<O> {
                 }
                 self.own_store_refused(from, store, known, effective, cx);
             }
-            StoreVerdict::Awaited => return true,
+            StoreVerdict::Awaited => return Some(BootstrapExit::Admitted),
             // The sender is also bootstrapping, or knows of no committed entry in its cluster.
             StoreVerdict::Unknown { as_of: Index::ZERO } => bootstrap.differs = Some(from),
             StoreVerdict::Unknown { .. } => {
@@ -530,7 +542,7 @@ impl<O: Clone> Members<O> {
             // Sent only to a node that rejects stores, which a bootstrapping node never does.
             StoreVerdict::KnownSince { .. } => {}
         }
-        false
+        None
     }
 }
 

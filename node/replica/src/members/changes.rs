@@ -144,6 +144,7 @@ impl<O: Clone> WatchedMembers<O> {
         self.peers
             .update(cx.now, effective, commit, &mut cx.actions);
         self.review(effective, cx);
+        self.drop_outdated_warnings(effective, cx);
     }
 
     /// Returns the time at which the upkeep has work.

@@ -1,13 +1,13 @@
-//! Automatic readmission of a quarantined member, whose new store replaces a damaged store.
+//! Automatic readmission of a member whose new store replaces a damaged or lost store.
 //!
-//! The damaged store's entries are lost. So are its votes and acknowledgements, which another
+//! The old store's entries are lost. So are its votes and acknowledgements, which another
 //! member may still count. Entries can be replicated again, but votes cannot. So the new store's
 //! messages are rejected until its member is admitted again:
 //!
 //! 1. The new store sends [`Readmit`](crate::message::peer_message::PeerMessage::Readmit) to each
 //!    member that rejects it. Only the leader or the coordinator acts on that message.
 //! 2. If the member is a voter, it becomes a learner that
-//!    [returns](quorate_consensus_api::Membership::returns). It keeps the damaged store's ID until that
+//!    [returns](quorate_consensus_api::Membership::returns). It keeps the old store's ID until that
 //!    change is committed. From then on the other voters decide alone, and any quorum of them holds
 //!    everything that the lost votes helped to commit. So a member that still counts the lost votes
 //!    gains nothing.
@@ -16,16 +16,41 @@
 //!
 //! Each step is an ordinary membership change, and the log determines the next step. So the leader
 //! may change, and any member may stop, between steps.
+//!
+//! A quarantined store is marked as a substitute when it is created, so it never bootstraps. An
+//! empty store with the option `rejoin_if_empty` may belong to a new cluster, so it bootstraps until
+//! a member names another store. It then ends its bootstrap *durably* before step 1. Otherwise it
+//! could restart after step 3, find its store recorded, and take itself for an initial voter.
 
-use quorate_consensus_api::{Membership, NodeId, StoreId};
+use quorate_consensus_api::{Index, Membership, NodeId, StoreId};
 
 use crate::context::Context;
 use crate::context::outputs::NO_CALLER;
 use crate::members::Members;
 use crate::message::admin_request::AdminRequest;
 
+/// Returns whether the option `rejoin_if_empty` is set, and applies to this replica.
+pub(super) fn rejoins_if_empty(cx: &Context) -> bool {
+    cx.config.rejoin_if_empty && cx.capabilities.membership_change && !cx.is_hosted
+}
+
 impl<O> Members<O> {
-    /// Handles a quarantined store's request to replace the damaged store `lost`.
+    /// Returns whether this node asks for readmission if a member has recorded another store for it.
+    pub(super) fn seeks_readmission(&self, effective: &Membership, cx: &Context) -> bool {
+        if self.stores.is_substitute() {
+            return cx.capabilities.membership_change;
+        }
+        // A log keeps no record that it began empty. A node that is interrupted while it rejoins has
+        // the cluster ID before any entry, and is no voter yet.
+        let is_empty = cx.engine_status.last == Index::ZERO;
+        let is_voter = cx.is_listed_in(effective) && effective.is_voter(cx.identity.node);
+        rejoins_if_empty(cx)
+            && self.bootstrap.is_none()
+            && (is_empty || cx.origin.get().is_some())
+            && !is_voter
+    }
+
+    /// Handles a new store's request to replace the store `lost`.
     pub(crate) fn readmit(
         &mut self,
         node: NodeId,

@@ -10,11 +10,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_consensus_api::{Index, Membership, NodeId, StoreId};
+use quorate_consensus_api::{Index, Membership, NodeId, StoreId, WriteSeq};
 use quorate_mutation::mutated;
 
 use crate::context::Context;
 use crate::context::outputs::Action;
+use crate::context::warnings::Topic;
 use crate::members::Members;
 use crate::members::handshake::Relation;
 use crate::message::peer_message::{PeerMessage, StoreVerdict};
@@ -32,6 +33,9 @@ pub(crate) struct StoreGuard {
     ahead: BTreeMap<NodeId, (StoreId, Index)>,
     /// Whether this node's store replaces a damaged store.
     is_substitute: bool,
+    /// The write that ends the bootstrap of an empty store, until it is durable. The store must not
+    /// ask for readmission before.
+    pub(crate) rejoin_write: Option<WriteSeq>,
 }
 
 impl StoreGuard {
@@ -153,7 +157,7 @@ impl<O: Clone> Members<O> {
             found: store,
         };
         if self.stores.refused.insert(from, refusal) != Some(refusal) {
-            cx.warn(refusal.to_string());
+            cx.warn_about(Topic::Store(from), &refusal.to_string());
         }
     }
 
@@ -244,9 +248,8 @@ impl<O: Clone> Members<O> {
         }
         // The entry that records this store may never be committed. Then the current leader has to
         // be asked to record the store.
-        let needs_readmission = self.stores.is_substitute
-            && cx.capabilities.membership_change
-            && known != StoreId::default();
+        let needs_readmission =
+            self.seeks_readmission(effective, cx) && known != StoreId::default();
         if cx.is_listed_in(effective) && !needs_readmission {
             return;
         }
@@ -259,13 +262,29 @@ impl<O: Clone> Members<O> {
         if needs_readmission {
             if is_new {
                 cx.warn(format!(
-                    "node {by} has the damaged disk of this node recorded (store {known}); {QUARANTINED}"
+                    "node {by} has an earlier disk of this node recorded (store {known}); {REJOINS}"
                 ));
             }
-            cx.send(by, PeerMessage::Readmit { lost: known });
+            if self.stores.rejoin_write.is_none() {
+                cx.send(by, PeerMessage::Readmit { lost: known });
+            }
         } else if is_new {
-            cx.warn(format!("node {by} reports: {refusal}"));
+            let warning = format!("node {by} reports: {refusal}");
+            cx.warn_about(Topic::Store(cx.identity.node), &warning);
         }
+    }
+
+    /// Drops the warnings about the bootstrap and about refused stores whose cause is gone, because
+    /// their remedies would do harm now.
+    pub(super) fn drop_outdated_warnings(&self, effective: &Membership, cx: &mut Context) {
+        let me = cx.identity.node;
+        let is_listed = cx.is_listed_in(effective);
+        cx.warnings.clear(|topic| match topic {
+            Topic::Bootstrap => self.bootstrap.is_none(),
+            Topic::Store(node) if node == me => is_listed,
+            Topic::Store(node) => !self.stores.refuses(node),
+            Topic::SnapshotFailure => false,
+        });
     }
 }
 
@@ -294,8 +313,8 @@ fn has_stores(members: &Membership) -> bool {
     members.members().any(|node| members.store(node).is_some())
 }
 
-/// The end of the warning of a node whose damaged store was replaced.
-const QUARANTINED: &str =
+/// The end of the warning of a node whose damaged or lost store was replaced.
+const REJOINS: &str =
     "this node asks to be readmitted with its new disk, and has no vote until it has caught up";
 
 #[cfg(test)]

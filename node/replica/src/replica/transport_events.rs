@@ -11,6 +11,7 @@ use crate::context::outputs::Chunk;
 use crate::large_frames::probe_acknowledged;
 use crate::log_time::with_log_time;
 use crate::members::admission::{Admission, Response, Sender, admission};
+use crate::members::bootstrap::BootstrapExit;
 use crate::members::handshake::Relation;
 use crate::members::learners::learner_applied;
 use crate::message::attachment::Attachment;
@@ -484,6 +485,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return; // for an earlier store, or for a copy of this node
         }
         if !self.members.is_bootstrapping() {
+            let write = &mut self.members.stores.rejoin_write;
+            write.take_if(|seq| self.log.writes.is_durable(*seq));
             let relation = self.hello_received(peer, store, Some(hello), Some(verdict));
             return self.members.verdict_for_member(
                 peer,
@@ -494,18 +497,28 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 &mut self.cx,
             );
         }
-        if self.members.verdict_in_bootstrap(
+        let exit = self.members.verdict_in_bootstrap(
             peer,
             store,
             verdict,
             hello,
             self.engine.membership(),
             &mut self.cx,
-        ) {
-            if let Some(origin) = hello.origin {
-                self.cx.origin.shared.get_or_init(|| origin);
+        );
+        match exit {
+            Some(BootstrapExit::Admitted) => {
+                if let Some(origin) = hello.origin {
+                    self.cx.origin.shared.get_or_init(|| origin);
+                }
+                self.become_member(Membership::default());
             }
-            self.become_member(Membership::default());
+            // Without the cluster ID, the node drops all entries until its store is recorded.
+            Some(BootstrapExit::Rejoins) => {
+                self.become_member(Membership::default());
+                self.log.take_writes(&mut self.effects, &mut self.cx.origin);
+                self.members.stores.rejoin_write = Some(self.log.writes.last_queued());
+            }
+            None => {}
         }
     }
 

@@ -1,5 +1,8 @@
 //! The choice of the voters: replacing machines, changing the number of voters, and zones.
 
+use quorate_tests::process::RERUN;
+use quorate_tests::wait::eventually_blocking;
+
 use super::machines::Machines;
 
 #[test]
@@ -73,4 +76,29 @@ fn zone_majority_is_reported_until_third_zone_has_a_machine() {
     machines.wait_until_healthy(2);
     (0..2).for_each(|at| machines.kill(at));
     machines.write(3);
+}
+
+#[test]
+fn permanent_learner_in_its_own_zone_gets_no_vote() {
+    let mut machines = Machines::new();
+    machines.start(3, &["--voters", "3", "--zone", "far", "--learner"]);
+    let options = &["--voters", "3", "--zone", "a"];
+    (0..2).for_each(|at| machines.start(at, options));
+    machines.wait_for_page(3, "/ready", "2 of 3 expected machines");
+    machines.start(2, options);
+    machines.write(3);
+    // Each of these standbys takes a vote from zone "a", unless another learner has taken it.
+    for (at, zone) in [(4, "b"), (5, "c")] {
+        machines.start(at, &["--voters", "3", "--zone", zone]);
+        let address = machines.address(at, "peer");
+        eventually_blocking("the standby to vote", || {
+            let members = machines.members(0)?;
+            let mut lines = members.lines();
+            (lines.any(|line| line.contains(&address) && line.contains("voter"))).then_some(())
+        });
+    }
+    let row = format!("{} permanent learner far", machines.address(3, "peer"));
+    RERUN.until_blocking("the status to show the learner", || {
+        machines.quorate(0, &["status"]).contains(&row)
+    });
 }
