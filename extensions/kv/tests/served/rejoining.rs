@@ -59,7 +59,12 @@ fn every_member_is_emptied_in_turn(mode: Mode) {
         }
         // The node serves reads only after its demotion.
         machines.assert_has_all_keys(at);
-        machines.wait_for_members(at, 3, 0);
+        // While the promotion is joint, the cluster still needs both other voters.
+        eventually_blocking("the promotion to end", || {
+            let members = machines.members(at)?;
+            let is_settled = members.matches(": voter").count() == 3 && !members.contains("coming");
+            is_settled.then_some(())
+        });
     }
     machines.kill(0);
     machines.write(1);
