@@ -422,6 +422,19 @@ impl Autopilot {
         self.admit_after(step, reason)
     }
 
+    /// Returns the members' addresses for a machine that joins, which accepts no other peers. Right
+    /// after a bootstrap, the membership has no addresses yet.
+    pub(crate) fn addresses(&self) -> Vec<(u64, String)> {
+        let with_address = |member: &ObservedMember| {
+            let gossiped = self.machines_of(member.node).filter(|it| it.is_alive());
+            let mut known = [&member.address, &member.dialled]
+                .into_iter()
+                .chain(gossiped.map(|it| &it.address));
+            Some((member.node.0, known.find(|it| !it.is_empty())?.clone()))
+        };
+        self.members.iter().filter_map(with_address).collect()
+    }
+
     /// Gives the node ID of `lost` to an empty machine at its address. That changes no vote: the
     /// members refuse the new store until they have demoted and readmitted the node.
     fn readmit(&self, lost: &ObservedMember) -> Admission {

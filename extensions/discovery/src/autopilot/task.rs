@@ -253,13 +253,8 @@ impl<S: StateMachine> Task<S> {
             self.observe(&status, &members);
             match self.autopilot.admit(request) {
                 Admission::Member(NodeId(node)) => {
-                    let peers = members
-                        .members()
-                        .filter_map(|it| Some((it.0, members.address(it)?.to_owned())));
-                    return JoinOutcome::Added {
-                        node,
-                        peers: peers.collect(),
-                    };
+                    let peers = self.autopilot.addresses();
+                    return JoinOutcome::Added { node, peers };
                 }
                 Admission::Wait(reason) => return JoinOutcome::NotYet(reason),
                 Admission::After(step, reason) => {

@@ -249,3 +249,15 @@ fn empty_machine_takes_id_of_member_only_once_that_is_silent() {
     assert!(matches!(admit(&[3], None), Admission::Wait(_)));
     assert!(matches!(admit(&[], Some(BACKOFF)), Admission::Wait(_)));
 }
+
+#[test]
+fn addresses_include_those_that_the_membership_lacks() {
+    let mut members = members(&[]);
+    members[0].dialled.clear();
+    for member in &mut members[..3] {
+        member.address.clear();
+    }
+    let machines = [machine(1, 1, None), machine(2, 9, None)];
+    let addresses = observed(Duration::ZERO, POLICY, &members, &machines).addresses();
+    assert_eq!(addresses, [1, 2, 3, 4].map(|node| (node, address(node))));
+}
