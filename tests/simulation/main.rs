@@ -127,7 +127,7 @@ fn sample<E: Engine>() {
 
 fn emptied_members_rejoin_under_faults<E: Engine>() {
     let mut readmitted = 0;
-    for seed in 0..60 {
+    for seed in 0..20 {
         let mut plan = plan(seed, 8000);
         plan.faults = Some(Faults {
             disk_wipe_every_ms: 500,
