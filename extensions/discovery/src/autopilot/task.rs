@@ -176,6 +176,7 @@ impl<S: StateMachine> Task<S> {
             ObservedMember {
                 node,
                 is_voter: members.is_voter(node),
+                returns: members.returns(node),
                 is_local: node == status.node,
                 address: members.address(node).unwrap_or_default().to_owned(),
                 dialled: connection.map_or_default(|it| it.address.to_string()),
@@ -252,13 +253,8 @@ impl<S: StateMachine> Task<S> {
             self.observe(&status, &members);
             match self.autopilot.admit(request) {
                 Admission::Member(NodeId(node)) => {
-                    let peers = members
-                        .members()
-                        .filter_map(|it| Some((it.0, members.address(it)?.to_owned())));
-                    return JoinOutcome::Added {
-                        node,
-                        peers: peers.collect(),
-                    };
+                    let peers = self.autopilot.addresses();
+                    return JoinOutcome::Added { node, peers };
                 }
                 Admission::Wait(reason) => return JoinOutcome::NotYet(reason),
                 Admission::After(step, reason) => {
