@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_tests::ports::free_ports;
-use quorate_tests::process::{Dialog, output_of};
+use quorate_tests::process::{Dialog, output_of, with_data_limit};
 use quorate_tests::wait::eventually_blocking;
 
 struct Member {
@@ -24,7 +24,11 @@ impl Member {
             .arg(directory.join(id.to_string()))
             .args(peers)
             .env("CLUSTER", cluster);
-        let mut dialog = Dialog::start(&mut program).unwrap();
+        Self::launch(&mut program)
+    }
+
+    fn launch(program: &mut Command) -> Self {
+        let mut dialog = Dialog::start(program).unwrap();
         let first = dialog.receive().expect("the start succeeds");
         let applied_at_start = first
             .strip_prefix("the store holds everything up to entry ")
@@ -144,6 +148,24 @@ fn survivor_after_kill_is_recovered_by_quorate() {
         member.send_until("greeting", "hello");
         (0..MISSED).for_each(|number| member.send_until(&number.to_string(), &large_text(number)));
     }
+}
+
+#[test]
+fn member_with_database_beyond_memory_limit_keeps_serving() {
+    const LIMIT_MIB: usize = 160;
+    let directory = tempfile::tempdir().unwrap();
+    let [port] = free_ports();
+    let mut program = Command::new(env!("CARGO_BIN_EXE_disk-state"));
+    program.arg("1").arg(directory.path());
+    program.arg(format!("127.0.0.1:{port}"));
+    let mut limited = with_data_limit(&program, LIMIT_MIB << 20);
+    // Each thread's stack counts towards the limit.
+    let mut member = Member::launch(limited.env("TOKIO_WORKER_THREADS", "2"));
+    let text = "x".repeat(1_000_000);
+    for number in 0..LIMIT_MIB + 16 {
+        member.send_until(&format!("{number} {text}"), "set");
+    }
+    member.send_until("0", &text);
 }
 
 #[test]

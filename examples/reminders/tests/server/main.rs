@@ -7,4 +7,6 @@ mod credentials;
 mod default_engine;
 mod engines;
 mod life_cycle;
+#[cfg(target_os = "linux")]
+mod memory;
 mod start;

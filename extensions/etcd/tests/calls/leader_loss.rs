@@ -269,6 +269,43 @@ async fn lease_whose_ttl_ends_during_election_survives_and_later_ends_on_time() 
     }
 }
 
+/// Cuts off the leader for 4 s, and lets all members work for another 2 s.
+async fn fail_over(network: &LocalNetwork, node: &Node<State>) {
+    network.isolate(node.wait_for_leader().await.unwrap());
+    sleep(Duration::from_secs(4)).await;
+    network.heal();
+    sleep(Duration::from_secs(2)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_failovers_extend_lease_once_between_two_renewals() {
+    let network = LocalNetwork::new();
+    let nodes = start_in_virtual_time(&network);
+    sleep(Duration::from_secs(20)).await;
+    let node = &nodes[0];
+    let lease = LeaseId(1);
+    let grant = quorate_coordination::Command::Grant {
+        lease: Some(lease),
+        ttl_seconds: 15,
+    };
+    for command in [quorate_coordination::Command::MEASURE, grant] {
+        node.propose(command.into()).await.unwrap().unwrap();
+    }
+    // Each renewal comes 24 s after the previous renewal, so each needs an extension.
+    for round in 0..2 {
+        sleep(Duration::from_secs(12)).await;
+        for _ in 0..2 {
+            fail_over(&network, node).await;
+        }
+        assert!(renew(node, lease).await, "round {round}");
+    }
+    for _ in 0..7 {
+        fail_over(&network, node).await;
+    }
+    assert!(!renew(node, lease).await, "the lease lives after 42 s");
+    quorate_tests::stop(nodes).await;
+}
+
 #[tokio::test]
 async fn leases_outlast_an_election_and_are_listed_by_expiry() {
     let (_network, members) = start(Duration::from_secs(101)).await;

@@ -11,6 +11,7 @@ mod monitoring;
 mod processes;
 mod recovery;
 mod snapshots;
+mod start;
 mod tls_move;
 mod undo;
 

@@ -1,0 +1,35 @@
+//! A member under a memory limit.
+
+use quorate_tests::http::{self, status_and_body};
+use quorate_tests::process::{output_of, with_data_limit};
+use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::wait::eventually_blocking;
+
+use crate::cluster::PROGRAM;
+
+const LIMIT_MIB: usize = 288;
+
+#[test]
+fn member_with_database_beyond_memory_limit_serves_and_is_backed_up() {
+    let mut process = ProcessCluster::default();
+    let serve = "serve --id 1 --data {data} --peer 1={host}:{peer} --client-listen {host}:{client} \
+        --gateway-listen {host}:{gateway}";
+    let mut limited = with_data_limit(&process.command_for(1, PROGRAM, serve), LIMIT_MIB << 20);
+    // Each thread's stack counts towards the limit.
+    limited.env("TOKIO_WORKER_THREADS", "2");
+    limited.current_dir(process.directory());
+    process.launch(1, &mut limited);
+    let gateway = process.address(1, "gateway");
+    let text = "x".repeat(1_000_000);
+    let add = format!(r#"{{"Add": {{"after_ms": 86400000, "text": "{text}"}}}}"#);
+    for number in 0..LIMIT_MIB + 16 {
+        eventually_blocking("a response", || {
+            assert_eq!(process.process(1).exit_status(), None, "at {number} MB");
+            let response = http::send(&gateway, "POST /v1/commands", "", &add);
+            response.is_ok_and(|it| !it.is_empty() && status_and_body(&it).0 == 200)
+        });
+    }
+    let backup = "--endpoint {host}:{client} backup reminders.backup";
+    output_of(&mut process.command_for(1, PROGRAM, backup)).unwrap();
+    process.terminate(1);
+}
