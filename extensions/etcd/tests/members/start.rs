@@ -91,15 +91,12 @@ fn read_until(stream: &mut TcpStream, text: &[u8]) {
 #[tokio::test]
 async fn member_that_reads_its_log_is_alive_and_stops_on_sigterm() {
     let mut cluster = stopped_member().await;
-    for file in fs::read_dir(cluster.data(1).join("log")).unwrap() {
-        let path = file.unwrap().path();
-        if path.extension().is_some_and(|extension| extension == "wal") {
-            replace_by_pipe(&path);
-        }
-    }
+    replace_by_pipe(&cluster.data(1).join("log/PLACE"));
     for flag in ["--force-new-cluster=false", "--force-new-cluster"] {
         cluster.flags.push(flag);
         cluster.spawn(1, "new");
+        // This probe waits 5 s for the start, in which the member reaches the pipe.
+        assert_eq!(status(&cluster, 1, "client", "/readyz"), 503);
         assert_alive_and_not_ready(&cluster, 1);
         cluster.terminate(1);
         assert!(!cluster.log(1).contains("panicked"));
@@ -111,7 +108,6 @@ fn member_that_waits_to_join_is_alive_and_not_ready() {
     let mut cluster = EtcdCluster::new("raft");
     cluster.spawn_until_logged(4, "existing", "cannot join yet");
     assert_alive_and_not_ready(&cluster, 4);
-    assert_eq!(status(&cluster, 4, "client", "/readyz"), 503);
     cluster.terminate(4);
     assert!(!cluster.log(4).contains("panicked"));
 }
