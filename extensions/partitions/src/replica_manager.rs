@@ -185,9 +185,7 @@ impl ReplicaManager {
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
         // A host that has closed its storage lists no logs, and a database without a log would be
         // set aside. The host stops before it closes the storage, so the listing must come first.
-        if self.host.status().stopped.is_some() {
-            return Err(Error::Stopped);
-        }
+        self.check_host_runs()?;
         let mut groups: BTreeSet<GroupId> =
             logs.iter().copied().chain(self.shards.groups()).collect();
         groups.extend(
@@ -222,6 +220,8 @@ impl ReplicaManager {
                 failures.insert(group, cause);
             }
         }
+        // A host that has begun to stop refuses starts and removals, which is no fault of a replica.
+        self.check_host_runs()?;
         for (group, cause) in failures
             .iter()
             .filter(|(group, _)| !self.failing.contains_key(group))
@@ -232,6 +232,13 @@ impl ReplicaManager {
         }
         self.failing = failures;
         Ok(())
+    }
+
+    fn check_host_runs(&self) -> Result<(), Error> {
+        match self.host.status().stopped {
+            Some(_) => Err(Error::Stopped),
+            None => Ok(()),
+        }
     }
 
     /// Returns how this host's replica of `group` starts, or `None` if it must not run.

@@ -6,6 +6,7 @@
 //! A host has *synced* the map once the map's log has recorded the host's start.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_consensus_api::{GroupId, NodeId};
 
@@ -30,7 +31,9 @@ impl<S: Partition> Partitions<S> {
     /// [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn ready(&self) -> Result<(), Error> {
         let is_ready = |map: &Map| {
-            self.context().is_admitted() && self.context().is_synced() && map.is_ready()
+            let context = self.context();
+            let runs = !context.is_stopped.load(Ordering::Acquire);
+            runs && context.is_admitted() && context.is_synced() && map.is_ready()
         };
         self.wait_until(
             "the partitions are not bootstrapped yet, or the map has no leader",
@@ -237,7 +240,7 @@ impl<S: Partition> Partitions<S> {
     }
 
     /// Waits until the map satisfies `holds`. Fails with [`Error::Unfinished`] after
-    /// `change_deadline`, or if this host stops.
+    /// `change_deadline`, or if this host stops before that.
     pub(super) async fn wait_until(
         &self,
         timeout_reason: &str,
@@ -245,13 +248,14 @@ impl<S: Partition> Partitions<S> {
     ) -> Result<(), Error> {
         let context = self.context();
         match context
-            .map_where(context.after(context.config.change_deadline), holds)
+            .map_where(context.after(context.config.change_deadline), &holds)
             .await
         {
             Ok(Some(_)) => Ok(()),
             Ok(None) => Err(Error::Unfinished {
                 reason: timeout_reason.to_owned(),
             }),
+            Err(_) if holds(&context.latest.get()) => Ok(()),
             Err(_) => Err(Error::Unfinished {
                 reason: format!("{timeout_reason}, and this host has stopped"),
             }),
