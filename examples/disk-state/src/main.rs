@@ -50,12 +50,17 @@ const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
 /// Bytes of log between two flushes, and bytes of log that are kept for lagging members. A crash
 /// reverts redb to its last flush.
 const LOG_BYTES: u64 = 1 << 20;
+/// The cache of a database. redb's default is 1 GiB, whatever the memory limit is, and an export
+/// opens a second database.
+const CACHE_BYTES: usize = 16 << 20;
 
 struct Texts(Database);
 
 impl Texts {
     fn open(directory: &Path) -> Result<Self, DiskError> {
-        let database = Database::create(directory.join("texts.redb"))?;
+        let database = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .create(directory.join("texts.redb"))?;
         let tables = database.begin_write()?;
         tables.open_table(TEXTS)?;
         tables.open_table(RECORDS)?;

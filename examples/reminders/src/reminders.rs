@@ -25,6 +25,9 @@ const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
 
 /// Maximum number of reminders in the answer to a query.
 const LISTED_MAX: usize = 1000;
+/// The cache of a database. redb's default is 1 GiB, whatever the memory limit is, and an export
+/// opens a second database.
+const CACHE_BYTES: usize = 16 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Command {
@@ -47,7 +50,9 @@ pub(crate) struct Reminders(Database);
 
 impl Reminders {
     pub(crate) fn open(directory: &Path) -> Result<Self, DiskError> {
-        let database = Database::create(directory.join("reminders.redb"))?;
+        let database = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .create(directory.join("reminders.redb"))?;
         let tables = database.begin_write()?;
         tables.open_table(WAITING)?;
         tables.open_table(OUTBOX)?;
