@@ -6,7 +6,7 @@ use std::slice;
 
 use quorate_program::Explanation;
 use quorate_program::variables::near_names;
-use yaml_rust2::{Yaml, YamlLoader};
+use yaml_rust2::{ScanError, Yaml, YamlLoader};
 
 use super::table::{self, Entry};
 use super::{Flags, is_off, is_on};
@@ -73,8 +73,7 @@ impl Flags {
 
     /// Sets the flags in `text`, which is YAML or JSON. Messages name the file `path`.
     pub(super) fn read_yaml(&mut self, text: &str, path: &str) -> Result<(), Explanation> {
-        let documents = YamlLoader::load_from_str(text)
-            .map_err(|error| format!("{path} is not valid YAML: {error}"))?;
+        let documents = load(text).map_err(|error| format!("{path} is not valid YAML: {error}"))?;
         for (key, value) in pairs(documents.first().unwrap_or(&Yaml::Null), path)? {
             let place = format!("{key} in {path}");
             if let Some((_, keys)) = SECTIONS.iter().find(|(section, _)| *section == key) {
@@ -146,6 +145,35 @@ impl Flags {
         };
         Ok(self.set(entry, text, place)?)
     }
+}
+
+/// Parses YAML. Unlike etcd, the parser refuses some values that only tabs separate from their
+/// colon. Such a tab is replaced only where the parser has failed, because a string may contain a
+/// colon and a tab too.
+fn load(text: &str) -> Result<Vec<Yaml>, ScanError> {
+    let mut text = text.to_owned();
+    loop {
+        let error = match YamlLoader::load_from_str(&text) {
+            Ok(documents) => return Ok(documents),
+            Err(error) => error,
+        };
+        let tab = tab_after_colon(&text, &error).ok_or(error)?;
+        text.replace_range(tab..=tab, " ");
+    }
+}
+
+/// Returns the offset of the first tab, if a colon and tabs precede the position of `error`.
+fn tab_after_colon(text: &str, error: &ScanError) -> Option<usize> {
+    // The index of a marker counts partly bytes and partly characters.
+    let marker = error.marker();
+    let earlier_lines = text
+        .split_inclusive('\n')
+        .take(marker.line().saturating_sub(1));
+    let start: usize = earlier_lines.map(str::len).sum();
+    let (length, _) = text[start..].char_indices().nth(marker.col())?;
+    let before = &text[..start + length];
+    let without_tabs = before.trim_end_matches('\t');
+    (before.ends_with('\t') && without_tabs.ends_with(':')).then_some(without_tabs.len())
 }
 
 /// Returns the `keys` of a section that are near `name`, or whose flags are.
