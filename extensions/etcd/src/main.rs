@@ -73,7 +73,7 @@ fn parse_and_run() -> Result<(), Explanation> {
         Action::Member(flags) => (flags.clone(), vec![Settings::from_flags(&flags)?]),
         Action::Restore(file, flags) => {
             let settings = Settings::from_flags(&flags)?;
-            return runtime()?.block_on(restore::restore(&file, &settings, restore_flags));
+            return runtime()?.block_on(restore::restore(&file, settings, restore_flags));
         }
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };

@@ -31,9 +31,11 @@ use crate::wal_directory;
 /// was.
 pub async fn restore(
     file: &Path,
-    settings: &Settings,
+    mut settings: Settings,
     flags: RestoreFlags,
 ) -> Result<(), Explanation> {
+    settings.resolve_own_urls(true).await;
+    let settings = &settings;
     let data = &settings.data;
     let given = Origin::from_flags(settings)?;
     let existed = settings.data.exists();

@@ -50,6 +50,7 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
     let node = lifecycle.start_node(state, transport)?;
     let server =
         Server::with_config(node.clone(), watches, &settings.server).map_err(Explanation::new)?;
+    let announcement = lifecycle.announcement().clone();
     let removed = lifecycle.monitor(&node, &server);
     credentials.keep_current(
         &node,
@@ -64,7 +65,7 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
 
     let serve = async {
         let mut ports = client_ports.serve(&server, &node, settings);
-        while let Err(status) = server.announce(settings.announcement.clone()).await {
+        while let Err(status) = server.announce(announcement.clone()).await {
             tracing::debug!("the cluster is not available yet: {}", status.message());
             if node.status().stopped.is_some() {
                 return;

@@ -15,12 +15,16 @@ use super::ports::{self, Port};
 use super::recovery::RecoveryFlags;
 use super::table::NO_DISCOVERY;
 use super::tls::{ClientTlsSettings, PeerTlsSettings, TlsFlags};
-use super::url::{address, host, list};
+use super::url::{address, has_same_addresses, has_same_ports, host, list};
 
 /// Amount of log between snapshots: four times the default, because each snapshot writes all keys
 /// and their history.
 const SNAPSHOT_EVERY_BYTES: u64 = 256 << 20;
 const SNAPSHOT_EVERY_ENTRIES: u64 = 400_000;
+/// Time for which a first start waits for the DNS record of its own name, as in etcd.
+const FIRST_RESOLUTION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same time for a later start, which works without that record.
+const LATER_RESOLUTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The validated configuration of a member.
 #[derive(Clone, Debug)]
@@ -67,6 +71,9 @@ pub struct InitialCluster {
     pub joins: bool,
     /// The members in `--initial-cluster`, including this member, with their addresses.
     pub members: Vec<(NodeId, String)>,
+    /// This member's URLs in `--initial-cluster`. [`Settings::resolve_own_urls`] compares their
+    /// hosts with those of the advertised URLs.
+    own_urls: Vec<String>,
 }
 
 /// The engine that all members run.
@@ -161,6 +168,32 @@ impl Settings {
         })
     }
 
+    /// Accepts a name in `--initial-cluster` for an address in `--initial-advertise-peer-urls`, or
+    /// the reverse, if both resolve to the same address. As in etcd, the member then has the URLs in
+    /// `--initial-cluster`. Otherwise `initial` becomes an error.
+    pub async fn resolve_own_urls(&mut self, is_first_start: bool) {
+        let Ok(InitialCluster { own_urls, .. }) = &self.initial else {
+            return;
+        };
+        let Announcement {
+            name, peer_urls, ..
+        } = &mut self.announcement;
+        if member_id("", own_urls) == member_id("", peer_urls) {
+            return;
+        }
+        let patience = if is_first_start {
+            FIRST_RESOLUTION_TIMEOUT
+        } else {
+            LATER_RESOLUTION_TIMEOUT
+        };
+        let fault = mismatch(name, own_urls, peer_urls);
+        match has_same_addresses(own_urls, peer_urls, patience).await {
+            Ok(true) => peer_urls.clone_from(own_urls),
+            Ok(false) => self.initial = Err(fault),
+            Err(unresolved) => self.initial = Err(fault.with_context(unresolved)),
+        }
+    }
+
     /// Returns the settings of three members on this machine, with the ports of etcd's own example.
     ///
     /// # Errors
@@ -249,13 +282,8 @@ fn initial_cluster(
             Explanation::new("--initial-cluster does not list this member")
                 .with_remedy(format!("add {name}={}", peer_urls.join(",")))
         })?;
-    if id(listed_urls) != id(peer_urls) {
-        let cause = format!(
-            "--initial-cluster lists {name} at {}, but --initial-advertise-peer-urls says {}",
-            listed_urls.join(","),
-            peer_urls.join(",")
-        );
-        return Err(Explanation::new(cause).with_remedy("write the same URLs in both"));
+    if !has_same_ports(listed_urls, peer_urls) {
+        return Err(mismatch(name, listed_urls, peer_urls));
     }
     let own_id = id(listed_urls);
     let members: Vec<_> = members
@@ -266,8 +294,18 @@ fn initial_cluster(
         id: own_id,
         joins,
         members,
+        own_urls: listed_urls.clone(),
         cluster,
     })
+}
+
+fn mismatch(name: &str, listed_urls: &[String], peer_urls: &[String]) -> Explanation {
+    let cause = format!(
+        "--initial-cluster lists {name} at {}, but --initial-advertise-peer-urls says {}",
+        listed_urls.join(","),
+        peer_urls.join(",")
+    );
+    Explanation::new(cause).with_remedy("write the same URLs in both")
 }
 
 fn node_config(flags: &Flags) -> Result<NodeConfig, String> {

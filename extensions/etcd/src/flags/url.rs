@@ -1,10 +1,17 @@
-//! Parses and normalizes the URLs in flags.
+//! Parses, normalizes and compares the URLs in flags.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorate::transport::Address;
 use quorate_program::Explanation;
+use tokio::net::lookup_host;
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// The start of the address of a Unix socket.
 const UNIX: &str = "unix://";
+/// Backoff after a name could not be resolved.
+const RESOLUTION_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Parses a list of URLs, and normalizes each.
 ///
@@ -83,4 +90,63 @@ pub fn host(url: &str) -> &str {
 
 pub(super) fn is_encrypted(url: &str) -> bool {
     url.starts_with("https:") || url.starts_with("unixs:")
+}
+
+/// Returns whether two lists of normalized URLs differ at most in their order and their hosts.
+pub(super) fn has_same_ports(ours: &[String], theirs: &[String]) -> bool {
+    let without_hosts = |urls: &[String]| {
+        let mut urls: Vec<_> = urls.iter().map(|url| with_host(url, "")).collect();
+        urls.sort_unstable();
+        urls
+    };
+    without_hosts(ours) == without_hosts(theirs)
+}
+
+/// Returns whether each URL of either list shares an address with a URL of the other list.
+///
+/// # Errors
+/// A message with a name that was not resolved within `patience`.
+pub(super) async fn has_same_addresses(
+    ours: &[String],
+    theirs: &[String],
+    patience: Duration,
+) -> Result<bool, String> {
+    let deadline = Instant::now() + patience;
+    let ours = resolve_all(ours, deadline).await?;
+    let theirs = resolve_all(theirs, deadline).await?;
+    let covers = |all: &[BTreeSet<String>], others: &[BTreeSet<String>]| {
+        let is_covered = |other| all.iter().any(|urls| !urls.is_disjoint(other));
+        others.iter().all(is_covered)
+    };
+    Ok(covers(&ours, &theirs) && covers(&theirs, &ours))
+}
+
+async fn resolve_all(urls: &[String], deadline: Instant) -> Result<Vec<BTreeSet<String>>, String> {
+    let mut resolved = Vec::new();
+    for url in urls {
+        let found = timeout_at(deadline, resolve(url)).await;
+        resolved.push(found.map_err(|_| format!("{} cannot be resolved", host(url)))?);
+    }
+    Ok(resolved)
+}
+
+/// Returns `url` with each address of its host. Retries, because the name of a pod appears in DNS
+/// only after the pod has started.
+async fn resolve(url: &str) -> BTreeSet<String> {
+    loop {
+        if let Ok(found) = lookup_host((host(url), 0)).await {
+            return found
+                .map(|it| with_host(url, &it.ip().to_string()))
+                .collect();
+        }
+        sleep(RESOLUTION_BACKOFF).await;
+    }
+}
+
+/// Replaces the host of a normalized URL, unless it is that of a Unix socket.
+fn with_host(url: &str, host: &str) -> String {
+    match url.split_once("://").zip(url.rsplit_once(':')) {
+        Some(((scheme @ ("http" | "https"), _), (_, port))) => format!("{scheme}://{host}:{port}"),
+        _ => url.to_owned(),
+    }
 }

@@ -22,7 +22,7 @@ use quorate::machine::Index;
 use quorate::offline::Survivor;
 use quorate::storage::StorageError;
 use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
-use quorate_etcd::{PeerTls, Server, State};
+use quorate_etcd::{Announcement, PeerTls, Server, State};
 use quorate_net::{Incoming, Secret};
 use quorate_program::{Explain, Explanation};
 
@@ -109,6 +109,9 @@ impl Lifecycle {
             encryption: PeerEncryption::of(settings.peer_tls.as_ref()),
         };
         let saved = directory.load_origin()?;
+        let mut resolved = settings.clone();
+        resolved.resolve_own_urls(saved.is_none()).await;
+        let settings = &resolved;
         let mut origin = match saved.clone() {
             Some(saved) if !join::is_unfinished(&saved, &directory).await => saved,
             None if !settings.initial.clone()?.joins => Origin::from_flags(settings)?,
@@ -139,12 +142,17 @@ impl Lifecycle {
             directory.save_origin(&origin)?;
         }
         Ok(Self {
-            settings: settings.clone(),
+            settings: resolved,
             directory,
             origin,
             protocol,
             roster_queries: Vec::new(),
         })
+    }
+
+    /// Returns the name and the URLs that the member publishes.
+    pub const fn announcement(&self) -> &Announcement {
+        &self.settings.announcement
     }
 
     pub const fn origin(&self) -> &Origin {
