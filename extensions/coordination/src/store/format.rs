@@ -15,6 +15,8 @@
 //! values are gone. Such a snapshot starts with "QRCOORD2". A delete may then name a missing key,
 //! and a put may start with `3: u8  create  version: u64`, followed by the usual fields.
 //!
+//! A lease that a failover has extended starts with `2: u8  term: u64`, followed by the usual fields.
+//!
 //! If a restore has left gaps in the uncompacted history, these precede the magic:
 //!
 //! ```text
@@ -38,7 +40,7 @@ use crate::mutation::mutated;
 use crate::revision::Revision;
 use crate::store::Store;
 use crate::store::import::is_consistent;
-use crate::store::leases::TimeSource;
+use crate::store::leases::{Leases, TimeSource};
 
 const MAGIC: &[u8; 8] = b"QRCOORD1";
 /// The magic of a snapshot whose oldest revision changes keys without known previous values.
@@ -51,6 +53,8 @@ const MORE: u8 = 1;
 const DELETE: u8 = 2;
 /// Tag of an imported put, which stores its create revision and its version.
 const PUT_VERBATIM: u8 = 3;
+/// Tag of an extended lease, which stores the term of its extension.
+const EXTENDED: u8 = 2;
 /// Tag that ends a list.
 const END: u8 = 0;
 /// The field `time` of a lease clock that uses monotonic time. No entry has a later log time.
@@ -82,7 +86,12 @@ impl Snapshot for StoreSnapshot {
             ],
         )?;
         for (id, lease) in leases.iter() {
-            out.write_all(&[MORE])?;
+            if let Some(term) = lease.extended_in {
+                out.write_all(&[EXTENDED])?;
+                write_numbers(out, [term])?;
+            } else {
+                out.write_all(&[MORE])?;
+            }
             write_numbers(out, [id.0.cast_unsigned(), lease.ttl_seconds, lease.end_ms])?;
         }
         out.write_all(&[END])?;
@@ -143,6 +152,22 @@ fn read_gaps(from: &mut impl BufRead, contents: &mut Contents) -> Result<(), Fai
         contents.skip(Gap { last, start });
     }
     Ok(())
+}
+
+fn read_leases(from: &mut impl BufRead, leases: &mut Leases) -> io::Result<()> {
+    loop {
+        let extension = match read_tag(from)? {
+            END => return Ok(()),
+            EXTENDED => Some(read_numbers(from)?),
+            _ => None,
+        };
+        let [id, ttl_seconds, end_ms] = read_numbers(from)?;
+        let id = LeaseId(id.cast_signed());
+        leases.insert_verbatim(id, ttl_seconds, end_ms);
+        if let Some([term]) = extension {
+            leases.mark_extended(id, term);
+        }
+    }
 }
 
 const fn encode_time(source: TimeSource) -> u64 {
@@ -209,10 +234,7 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
     leases.source = decode_time(time);
     leases.clock_ms = clock_ms;
     leases.next_serial = first_serial;
-    while read_tag(from)? != END {
-        let [id, ttl_seconds, end_ms] = read_numbers(from)?;
-        leases.insert_verbatim(LeaseId(id.cast_signed()), ttl_seconds, end_ms);
-    }
+    read_leases(from, leases)?;
     while read_tag(from)? != END {
         let [create, modified, version] = read_numbers(from)?;
         let Content { lease, key, value } = read_content(from)?;

@@ -107,6 +107,8 @@ pub(crate) struct Lease {
     /// The serial number of the last grant or renewal. Not replicated: the numbers only rise on
     /// each member, also across a restore.
     pub(crate) serial: u64,
+    /// The term whose leader has restarted the TTL since the last grant or renewal, if any has.
+    pub(crate) extended_in: Option<u64>,
 }
 
 impl Leases {
@@ -264,6 +266,7 @@ impl Leases {
                 end_ms,
                 keys: OrdSet::new(),
                 serial: self.next_serial,
+                extended_in: None,
             },
         );
         self.serials.insert(self.next_serial, id);
@@ -284,10 +287,18 @@ impl Leases {
         self.serials.remove(&lease.serial);
         lease.end_ms = end_ms;
         lease.serial = self.next_serial;
+        lease.extended_in = None;
         self.expiries.insert((lease.end_ms, id));
         self.serials.insert(lease.serial, id);
         self.next_serial += 1;
         lease.ttl_seconds
+    }
+
+    /// Records that the leader of `term` has restarted the TTL of a lease.
+    pub(crate) fn mark_extended(&mut self, id: LeaseId, term: u64) {
+        if let Some(lease) = self.by_id.get_mut(&id) {
+            lease.extended_in = Some(term);
+        }
     }
 
     /// Returns a hash of the IDs and TTLs of all leases.

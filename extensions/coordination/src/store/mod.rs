@@ -331,6 +331,24 @@ impl Store {
         self.leases.by_expiry()
     }
 
+    /// Restarts the TTL of a lease for the new leader of `term`, so that the holder has time to
+    /// reach another member. Does nothing if the leader of another term has extended the lease since
+    /// its last renewal, because repeated failovers would keep an abandoned lease alive.
+    ///
+    /// All replicas must call this method after the same command. Releases before 0.1.4 cannot read
+    /// a snapshot with an extended lease, so that command needs a new version of the state machine.
+    pub fn extend_lease(&mut self, lease: LeaseId, term: u64) {
+        if self.lease_extended_in(lease).is_none_or(|it| it == term) {
+            self.leases.renew(lease);
+            self.leases.mark_extended(lease, term);
+        }
+    }
+
+    /// Returns the term that has [extended](Self::extend_lease) a lease since its last renewal.
+    pub fn lease_extended_in(&self, lease: LeaseId) -> Option<u64> {
+        self.leases.get(lease)?.extended_in
+    }
+
     /// Returns a reading of the clock by which leases expire, or `None` if there are no leases.
     pub fn lease_clock(&self) -> Option<LeaseClock> {
         self.leases.clock()

@@ -2,49 +2,53 @@
 //!
 //! The clients of a lost leader cannot renew until they have moved to another member. A new leader
 //! of etcd therefore sets every lease to its TTL plus an election timeout. A new leader here does
-//! that only for the leases that are about to end, so that elections do not keep abandoned leases
-//! alive. It renews those leases at once and again after an election timeout, because members of
-//! every version can apply a renewal. No member may end a lease ahead of the first renewal.
+//! that only for the leases that are about to end, and only once between two renewals of the holder,
+//! so that elections do not keep abandoned leases alive. It extends those leases at once and again
+//! after an election timeout. No member may end a lease ahead of the first extension.
+//!
+//! Until all members can apply [`Command::ExtendLeases`], the leader proposes ordinary renewals.
 
 use std::time::Duration;
 
 use quorate::{NodeId, ReadLevel};
-use quorate_coordination::{Command, LeaseId};
+use quorate_coordination::LeaseId;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::member::MemberHandle;
+use crate::grpc::status::from_node_error;
+use crate::member::{LOCAL, MemberHandle};
+use crate::state::{Command, State};
 
 /// Number of election timeouts after which a member that is cut off has ended its streams: up to
 /// two until it has no leader, and three until it is leaderless.
 const FAILOVER_ELECTION_TIMEOUTS: u32 = 5;
 /// Time that a client has for reaching another member after its stream has ended.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
-/// Time that a follower leaves to a new leader for its first renewal.
-const FIRST_RENEWAL_TIME: Duration = Duration::from_secs(5);
-/// Maximum number of leases in a renewal.
+/// Time that a follower leaves to a new leader for its first extension.
+const FIRST_EXTENSION_TIME: Duration = Duration::from_secs(5);
+/// Maximum number of leases in a command.
 const LEASES_PER_COMMAND_MAX: usize = 500;
 
 /// A term, and its leader if the member knows the leader.
 type Leadership = (u64, Option<NodeId>);
 
-/// The progress of a new leader's renewals, as far as this member knows it.
+/// The progress of a new leader's extensions, as far as this member knows it.
 #[derive(Default)]
 pub(super) struct Takeover {
     /// The last leadership that this member has seen, and the time at which it first saw that.
     seen: Option<(Leadership, Instant)>,
-    /// The term in which this member has made the first renewal.
+    /// The term in which this member has made the first extension.
     term: Option<u64>,
-    /// The time and the leases of the second renewal, until it is made.
+    /// The time and the leases of the second extension, until it is made.
     second: Option<(Instant, Vec<LeaseId>)>,
 }
 
 impl Takeover {
-    /// Makes the renewal that is due, if this member is a new leader.
+    /// Makes the extension that is due, if this member is a new leader.
     ///
     /// # Errors
-    /// If a renewal has failed. The next call repeats it, and no lease should end before that.
+    /// If an extension has failed. The next call repeats it, and no lease should end before that.
     pub(super) async fn extend_leases(&mut self, member: &MemberHandle) -> Result<(), Status> {
         let current = leadership(&member.status().borrow());
         if self.seen.is_none_or(|(seen, _)| seen != current) {
@@ -57,23 +61,23 @@ impl Takeover {
         };
         if self.term != Some(term) {
             let leases = ending_leases(member).await?;
-            renew(member, &leases).await?;
+            extend(member, &leases, term, false).await?;
             self.term = Some(term);
             self.second = Some((Instant::now() + member.config().election_timeout, leases));
         } else if let Some((due, leases)) = &self.second
             && *due <= Instant::now()
         {
-            renew(member, leases).await?;
+            extend(member, leases, term, true).await?;
             self.second = None;
         }
         Ok(())
     }
 
     /// Returns true if the cluster works now, and if its leader has had the time for its first
-    /// renewal.
+    /// extension.
     ///
     /// A member notices the loss of its leader only after an election timeout. A command that the
-    /// member proposed in the meantime would wait, and would precede the next leader's renewal.
+    /// member proposed in the meantime would wait, and would precede the next leader's extension.
     pub(super) async fn allows_expiry(&self, member: &MemberHandle) -> bool {
         if member.read(ReadLevel::Linearizable, |_| ()).await.is_err() {
             return false;
@@ -85,7 +89,7 @@ impl Takeover {
             self.term == Some(status.generation.round)
         } else {
             self.seen.is_some_and(|(seen, since)| {
-                seen == leadership(&status) && since.elapsed() >= FIRST_RENEWAL_TIME
+                seen == leadership(&status) && since.elapsed() >= FIRST_EXTENSION_TIME
             })
         }
     }
@@ -117,9 +121,26 @@ async fn ending_leases(member: &MemberHandle) -> Result<Vec<LeaseId>, Status> {
     Ok(ending.map(|(lease, _)| lease).collect())
 }
 
-async fn renew(member: &MemberHandle, leases: &[LeaseId]) -> Result<(), Status> {
-    for leases in leases.chunks(LEASES_PER_COMMAND_MAX) {
-        member.propose(Command::Renew(leases.to_vec())).await?;
+async fn extend(
+    member: &MemberHandle,
+    leases: &[LeaseId],
+    term: u64,
+    is_repetition: bool,
+) -> Result<(), Status> {
+    let can_extend = member.read(LOCAL, State::can_extend_leases).await?;
+    for leases in leases.chunks(LEASES_PER_COMMAND_MAX).map(<[_]>::to_vec) {
+        let command = if can_extend {
+            Command::ExtendLeases {
+                term,
+                is_repetition,
+                leases,
+            }
+        } else {
+            member.command(quorate_coordination::Command::Renew(leases))
+        };
+        // The state machine refuses neither command.
+        let applied = member.node().propose(command).await;
+        drop(applied.map_err(|error| from_node_error(&error))?);
     }
     Ok(())
 }

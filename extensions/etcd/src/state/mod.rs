@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::BytesMut;
 use quorate::machine::{Failure, Index, LogTime};
 use quorate::{ApplyContext, NodeId, Queryable, StateMachine};
-use quorate_coordination::{Done, Store, Watches};
+use quorate_coordination::{Done, LeaseId, Store, Watches};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -42,6 +42,8 @@ const LIMITS: u32 = 3;
 /// negative lease IDs. From this version on, a compaction also frees the keys that its own revision
 /// has deleted.
 const LARGE_DELETES: u32 = 4;
+/// The state machine version that added [`Command::ExtendLeases`].
+const LEASE_EXTENSIONS: u32 = 5;
 /// Maximum number of keys, in the store or in a past revision, for applying commands on the node's
 /// task. With more keys, a delete, the end of a lease or a compaction could delay heartbeats, so
 /// the state moves to its own thread.
@@ -191,6 +193,17 @@ pub enum Command {
     SetQuota(NodeId, Option<u64>),
     /// Postpones the expiry of tokens that are in use.
     ExtendTokens(TokenExtension),
+    /// Restarts the TTLs of leases after a failover, except those that another failover has extended
+    /// since their last renewal.
+    ExtendLeases {
+        /// The term of the new leader.
+        term: u64,
+        /// Whether the command applies only to the leases that this term has already extended, and
+        /// that were not renewed since.
+        is_repetition: bool,
+        /// The leases.
+        leases: Vec<LeaseId>,
+    },
 }
 
 /// The response to a [`Command`].
@@ -235,6 +248,11 @@ impl State {
     /// [`quorate_coordination::Command::Expire`].
     pub(crate) const fn has_limits(&self) -> bool {
         self.version >= LIMITS
+    }
+
+    /// Returns true if all members can apply [`Command::ExtendLeases`].
+    pub(crate) const fn can_extend_leases(&self) -> bool {
+        self.version >= LEASE_EXTENSIONS
     }
 
     /// Returns the size that the quota limits, in bytes. It is the same on all members.
@@ -371,6 +389,21 @@ impl StateMachine for State {
                 self.published.tokens.send_replace(self.tokens.clone());
                 Ok(Done::Revision(self.store.contents().revision()))
             }
+            Command::ExtendLeases {
+                term,
+                is_repetition,
+                leases,
+            } => {
+                // Like a renewal, the command first ends the leases that have expired.
+                let tick = quorate_coordination::Command::Tick;
+                let answer = self.apply_to_store(at, &Caller::Nobody, tick);
+                for lease in leases {
+                    if !is_repetition || self.store.lease_extended_in(lease) == Some(term) {
+                        self.store.extend_lease(lease, term);
+                    }
+                }
+                answer
+            }
             Command::Announce(member, announcement) => {
                 match announcement {
                     Some(announcement) => self.members.insert(member, announcement),
@@ -437,7 +470,7 @@ impl StateMachine for State {
     }
 
     fn machine_version(&self) -> u32 {
-        LARGE_DELETES
+        LEASE_EXTENSIONS
     }
 
     fn version_agreed(&mut self, version: u32) {
@@ -450,6 +483,7 @@ impl StateMachine for State {
 
     fn version_needed(command: &Command) -> u32 {
         match command {
+            Command::ExtendLeases { .. } => LEASE_EXTENSIONS,
             Command::Account(_, AccountChange::ReplaceKey { .. }) => KEY_REPLACEMENT,
             Command::Store(quorate_coordination::Command::Transaction(transaction))
             | Command::As(_, quorate_coordination::Command::Transaction(transaction))

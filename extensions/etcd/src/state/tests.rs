@@ -419,7 +419,7 @@ fn large_delete_and_negative_grant_are_refused_until_upgrade() {
     });
     assert_eq!(State::version_needed(&grant), LARGE_DELETES);
     let mut state = State::default();
-    assert_eq!(state.machine_version(), LARGE_DELETES);
+    assert_eq!(state.machine_version(), LEASE_EXTENSIONS);
     state.version_agreed(LIMITS);
     put(&mut state, 33 << 20).unwrap();
     let digest = state.digest();
@@ -466,4 +466,51 @@ fn state_with_many_keys_may_block_also_after_their_delete() {
     assert!(state.may_block());
     state.apply(AT, delete_all()).unwrap();
     assert!(restored(&state).may_block());
+}
+
+fn extension(term: u64, is_repetition: bool) -> Command {
+    Command::ExtendLeases {
+        term,
+        is_repetition,
+        leases: vec![LeaseId(1), LeaseId(2)],
+    }
+}
+
+#[test]
+fn lease_extension_matches_golden_bytes_and_needs_its_version() {
+    let command = extension(7, true);
+    assert_eq!(encoded(&command).unwrap()[..], [8, 7, 1, 2, 2, 4]);
+    assert_eq!(State::version_needed(&command), 5);
+}
+
+#[test]
+fn lease_is_extended_by_one_term_between_renewals_also_after_restore() {
+    use quorate_coordination::Command::{Elapsed, Grant, Renew};
+    let lease = LeaseId(1);
+    let grant = Grant {
+        lease: Some(lease),
+        ttl_seconds: 15,
+    };
+    let second = Elapsed {
+        since_ms: u64::MAX,
+        waited_ms: 1000,
+    };
+    let mut state = State::default();
+    state.version_agreed(LEASE_EXTENSIONS);
+    for (command, left_seconds) in [
+        (grant.into(), 14),
+        (extension(2, false), 14),
+        (extension(2, true), 14),
+        (extension(3, false), 13),
+        (extension(3, true), 12),
+        (Renew(vec![lease]).into(), 14),
+        (extension(3, true), 13),
+        (extension(4, false), 14),
+    ] {
+        state.apply(AT, command.clone()).unwrap();
+        state.apply(AT, second.clone().into()).unwrap();
+        state = restored(&state);
+        let status = state.store.lease(lease).unwrap();
+        assert_eq!(status.left_seconds, left_seconds, "{command:?}");
+    }
 }
