@@ -16,7 +16,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::grpc::status::from_node_error;
 use crate::member::{LOCAL, MemberHandle};
 use crate::state::{Command, State};
 
@@ -138,9 +137,7 @@ async fn extend(
         } else {
             member.command(quorate_coordination::Command::Renew(leases))
         };
-        // The state machine refuses neither command.
-        let applied = member.node().propose(command).await;
-        drop(applied.map_err(|error| from_node_error(&error))?);
+        member.execute(command).await?;
     }
     Ok(())
 }

@@ -268,3 +268,23 @@ async fn timer_on_node_without_ticker_ends_all_expired_leases() {
     let is_last_left = async || node.read(|store| store.leases().count()).await == Ok(1);
     ::quorate_tests::wait::eventually("only the lease of 60 s is left", is_last_left).await;
 }
+
+#[test]
+fn snapshot_with_extended_lease_matches_stored_bytes() {
+    let mut log = Log::default();
+    let leases = [LeaseId(1), LeaseId(2)];
+    for lease in leases.map(Some) {
+        let ttl_seconds = 10;
+        log.apply(Command::Grant { lease, ttl_seconds }).unwrap();
+    }
+    log.store.extend_lease(leases[0], 7);
+    let mut bytes = Vec::new();
+    log.store.snapshot().write_to(&mut bytes).unwrap();
+    let stored = include_bytes!("data/f6bac1cc/snapshot");
+    assert_eq!(bytes, stored);
+
+    let mut store = Store::default();
+    store.restore(&mut &stored[..]).unwrap();
+    let terms = leases.map(|lease| store.lease_extended_in(lease));
+    assert_eq!(terms, [Some(7), None]);
+}
