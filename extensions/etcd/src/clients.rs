@@ -1,17 +1,12 @@
 //! [`ClientPorts`]: the ports for clients and for metrics.
 
-use quorate::Node;
 use quorate::transport::Incoming;
-use quorate_etcd::{Protocols, Server, State, Tls};
+use quorate_etcd::{Protocols, StartingServer, Tls};
 use tokio::task::JoinSet;
 
 use crate::flags::{ClientTlsSettings, Settings};
 use crate::listen::listen;
 use crate::self_signed;
-
-/// The file in the data directory with the digest of the accounts with which the member last
-/// served.
-const ACCOUNTS_DIGEST: &str = "accounts.sha256";
 
 /// Ports that listen, and do not accept connections yet.
 pub struct ClientPorts(Vec<ClientPort>);
@@ -49,18 +44,10 @@ impl ClientPorts {
         Ok(Self(ports))
     }
 
-    /// Spawns a task for each port. Probes get responses at once, and other requests as soon as the
-    /// member has a state to serve.
-    pub fn serve(self, server: &Server, node: &Node<State>, settings: &Settings) -> JoinSet<()> {
-        server.hold_requests(settings.data.join(ACCOUNTS_DIGEST));
-        let tasks = self.0.into_iter().map(|port| {
-            let server = server.clone();
-            node.supervise("its client listener", async move {
-                server
-                    .accept_from(port.incoming, port.protocols, port.tls)
-                    .await;
-            })
-        });
+    /// Spawns a task for each port, which ends once the node has stopped.
+    pub fn serve(self, server: &StartingServer) -> JoinSet<()> {
+        let ports = self.0.into_iter();
+        let tasks = ports.map(|port| server.accept_from(port.incoming, port.protocols, port.tls));
         tasks.collect()
     }
 }

@@ -58,7 +58,8 @@ pub use config::ServerConfig;
 pub use member::{VERSION, member_id};
 pub use metrics::Meters;
 pub use server::{
-    PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig,
+    PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, StartingServer, Tls,
+    TlsConfig,
 };
 pub use snapshot::{snapshot_lacks_majority, snapshot_to_backup, snapshot_to_backup_unverified};
 pub use state::{

@@ -2,19 +2,16 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::FileTypeExt;
 use std::path::PathBuf;
 
 use futures::stream::poll_fn;
 use quorate::transport::Incoming;
-use socket2::SockRef;
-use tokio::net::{TcpSocket, UnixListener, UnixStream, lookup_host};
+use quorate_net::ReservedPort;
+use tokio::net::{UnixListener, UnixStream, lookup_host};
 
 use crate::flags::socket_path;
-
-/// Maximum number of connections that the system queues for a port.
-const BACKLOG_MAX: u32 = 4096;
 
 /// Listens on `HOST:PORT` or `unix://PATH`. With `reuses_port`, other sockets may listen on the
 /// same TCP port.
@@ -33,27 +30,8 @@ async fn listen_tcp(address: &str, reuses_port: bool) -> io::Result<Incoming> {
     // Prefer IPv4, because clients that are given the name try its IPv4 address.
     let found = lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6);
     let address = found.ok_or_else(|| io::Error::other("the name has no address"))?;
-    let (socket, address) = socket_for(address)?;
-    socket.set_reuseaddr(true)?;
-    socket.set_reuseport(reuses_port)?;
-    socket.bind(address)?;
-    Ok(socket.listen(BACKLOG_MAX)?.into())
-}
-
-/// Returns a socket for `address`, and the address to bind. `[::]` serves IPv4 too, whatever the
-/// system's default is, and only IPv4 on a system without IPv6.
-fn socket_for(address: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
-    if address.is_ipv4() {
-        return Ok((TcpSocket::new_v4()?, address));
-    }
-    let socket = TcpSocket::new_v6();
-    if !address.ip().is_unspecified() {
-        return Ok((socket?, address));
-    }
-    match socket {
-        Ok(socket) if SockRef::from(&socket).set_only_v6(false).is_ok() => Ok((socket, address)),
-        _ => socket_for(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))),
-    }
+    let port = ReservedPort::bind_with(address, |socket| socket.set_reuseport(reuses_port)).await?;
+    Ok(port.listen()?.into())
 }
 
 async fn listen_unix(path: PathBuf) -> io::Result<Incoming> {

@@ -24,9 +24,7 @@ use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
 
-use quorate_program::memory_limit_bytes;
-use quorate_program::{Explanation, LogFormat};
-use tokio::runtime::Runtime;
+use quorate_program::{Explanation, LogFormat, life_cycle, memory_limit_bytes, signals};
 
 use flags::{Action, RestoreFlags, Settings};
 
@@ -36,6 +34,7 @@ const RESERVED_FILES: usize = 150;
 const CONNECTIONS_MIN: usize = 16;
 
 fn main() -> ExitCode {
+    signals::exit_by_default();
     // `etcdctl` shows and takes member IDs in this form.
     quorate_text::show_node_ids_in_hexadecimal();
     match parse_and_run() {
@@ -73,7 +72,7 @@ fn parse_and_run() -> Result<(), Explanation> {
         Action::Member(flags) => (flags.clone(), vec![Settings::from_flags(&flags)?]),
         Action::Restore(file, flags) => {
             let settings = Settings::from_flags(&flags)?;
-            return runtime()?.block_on(restore::restore(&file, settings, restore_flags));
+            return block_on(restore::restore(&file, settings, restore_flags));
         }
         Action::Local(flags) => (flags.clone(), Settings::local(&flags)?),
     };
@@ -91,10 +90,8 @@ fn parse_and_run() -> Result<(), Explanation> {
 /// Raises the limit of open files to its maximum, as etcd does, and limits client connections to
 /// the descriptors that the members do not need.
 fn limit_connections(members: &mut [Settings]) {
-    let files = rlimit::increase_nofile_limit(u64::MAX)
-        .ok()
-        .and_then(|files| usize::try_from(files).ok());
-    let files_per_member = files.unwrap_or(usize::MAX) / members.len().max(1);
+    let files = usize::try_from(life_cycle::raise_descriptor_limit()).unwrap_or(usize::MAX);
+    let files_per_member = files / members.len().max(1);
     for member in members {
         let files_per_port =
             files_per_member.saturating_sub(RESERVED_FILES) / member.ports.len().max(1);
@@ -112,11 +109,8 @@ fn share_memory(members: &mut [Settings]) {
     }
 }
 
-fn runtime() -> Result<Runtime, Explanation> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(Explanation::new)
+fn block_on(work: impl Future<Output = Result<(), Explanation>>) -> Result<(), Explanation> {
+    life_cycle::block_on(tokio::runtime::Builder::new_current_thread(), work)
 }
 
 /// Runs each member on its own thread, until all have stopped or any has failed.
@@ -124,7 +118,7 @@ fn run_all(members: Vec<Settings>) -> Result<(), Explanation> {
     let members = match <[_; 1]>::try_from(members) {
         // Use the main thread: on other threads, glibc extends the heap with a system call for each
         // page.
-        Ok([only]) => return runtime()?.block_on(run::run(only)),
+        Ok([only]) => return block_on(run::run(only)),
         Err(several) => several,
     };
     let (sender, ended) = mpsc::channel();
@@ -132,7 +126,7 @@ fn run_all(members: Vec<Settings>) -> Result<(), Explanation> {
         let sender = sender.clone();
         let member = move || {
             // The receiver is gone once another member has failed.
-            let _ = sender.send(runtime().and_then(|runtime| runtime.block_on(run::run(settings))));
+            let _ = sender.send(block_on(run::run(settings)));
         };
         thread::Builder::new()
             .name("member".to_owned())

@@ -31,6 +31,7 @@ use self::log_replay::LogReplay;
 use self::monitor::Monitor;
 use self::origin::Evidence;
 pub use self::origin::Origin;
+use self::peer_port::PeerPort;
 use self::roster::{Roster, RosterProtocol};
 use crate::flags::{EngineChoice, PeerEncryption, Settings, dialled_address};
 use crate::wal_directory;
@@ -41,8 +42,7 @@ pub struct Lifecycle {
     directory: DataDirectory,
     origin: Origin,
     protocol: RosterProtocol,
-    /// The connections of each peer port that ask for the roster.
-    roster_queries: Vec<Incoming>,
+    peer_ports: Vec<PeerPort>,
 }
 
 /// Refuses the first start of a restored member whose flags name more members than its restore did.
@@ -146,7 +146,7 @@ impl Lifecycle {
             directory,
             origin,
             protocol,
-            roster_queries: Vec::new(),
+            peer_ports: Vec::new(),
         })
     }
 
@@ -159,11 +159,10 @@ impl Lifecycle {
         &self.origin
     }
 
-    /// Starts to accept the connections of the peer ports. Returns, for each port, the connections
-    /// that are no roster queries.
+    /// Takes the peer ports. Returns, for each port, the connections that are no roster queries.
     pub fn divert_roster_queries(&mut self, ports: Vec<Incoming>) -> Vec<Incoming> {
-        let (consensus, roster_queries) = ports.into_iter().map(peer_port::split).unzip();
-        self.roster_queries = roster_queries;
+        let (consensus, peer_ports) = ports.into_iter().map(peer_port::divert).unzip();
+        self.peer_ports = peer_ports;
         consensus
     }
 
@@ -232,7 +231,7 @@ impl Lifecycle {
         }
     }
 
-    /// Gives `server` the member's identity, and starts to respond to roster queries. The returned
+    /// Gives `server` the member's identity, and starts to accept on the peer ports. The returned
     /// future ends with `Ok` once the member was removed from its cluster, and with an error if the
     /// member cannot continue.
     pub fn monitor(
@@ -245,13 +244,14 @@ impl Lifecycle {
             directory,
             origin,
             protocol,
-            roster_queries,
+            peer_ports,
         } = self;
         let replay = LogReplay::new(directory.log());
         server.set_log_replay(move || replay.run());
         server.assign_random_member_ids();
         server.set_random_cluster_id(origin.has_random_id);
-        for (queries, port) in roster_queries.into_iter().zip(&settings.peer_ports) {
+        let roster_queries = peer_ports.into_iter().map(peer_port::accept);
+        for (queries, port) in roster_queries.zip(&settings.peer_ports) {
             let responder = peer_port::respond(
                 queries,
                 port.clone(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate::{Node, NodeId};
 use quorate_etcd::{Server, State};
 use quorate_net::internal::{AcceptLoop, ConnectionLimit};
-use quorate_net::{ByteStream, Incoming};
+use quorate_net::{ByteStream, Incoming, IncomingSender};
 use quorate_node::internal::UpgradeInternals;
 use tokio::time::timeout;
 
@@ -20,10 +20,22 @@ const PENDING_MAX: usize = 32;
 /// Timeout for the first byte of a connection.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Spawns a task that sorts the connections of `port` by their first byte. Returns those of the
-/// transport, and the roster queries.
-pub(super) fn split(port: Incoming) -> (Incoming, Incoming) {
+/// A peer port that does not accept connections yet.
+pub(super) struct PeerPort {
+    port: Incoming,
+    to_transport: IncomingSender,
+}
+
+/// Returns the source of the transport's connections, and the port that feeds it.
+pub(super) fn divert(port: Incoming) -> (Incoming, PeerPort) {
     let (to_transport, consensus) = Incoming::channel();
+    (consensus, PeerPort { port, to_transport })
+}
+
+/// Spawns a task that sorts the connections of a port by their first byte. Returns the roster
+/// queries. Call it once the node runs: a full queue closes connections at once, which a new member
+/// takes for a proxy.
+pub(super) fn accept(PeerPort { port, to_transport }: PeerPort) -> Incoming {
     let (to_responder, queries) = Incoming::channel();
     tokio::spawn(for_each_connection(port, move |mut stream| {
         let to_transport = to_transport.clone();
@@ -40,7 +52,7 @@ pub(super) fn split(port: Incoming) -> (Incoming, Incoming) {
             };
         }
     }));
-    (consensus, queries)
+    queries
 }
 
 /// Responds to the roster queries at `port`.

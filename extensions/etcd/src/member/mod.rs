@@ -59,11 +59,10 @@ struct Shared {
     feeds: Feeds,
     config: ServerConfig,
     passwords: Passwords,
-    grpc_metrics: GrpcMetrics,
+    ports: Arc<PortState>,
     scan_pool: BlockingPool,
     /// The budget for the unsent keys of large responses, with a permit for each key.
     unsent_keys: Arc<Semaphore>,
-    budgets: Budgets,
     shedder: LoadShedder,
     watch_scheduler: WatchScheduler,
     token_lifetime: Duration,
@@ -81,6 +80,21 @@ struct Shared {
     expiry: expiry::Expiry,
 }
 
+/// The state that all client ports of a member share. It exists before the node.
+pub(crate) struct PortState {
+    pub(crate) budgets: Budgets,
+    pub(crate) grpc_metrics: GrpcMetrics,
+}
+
+impl PortState {
+    pub(crate) fn new(config: &ServerConfig) -> Arc<Self> {
+        Arc::new(Self {
+            budgets: Budgets::new(config),
+            grpc_metrics: GrpcMetrics::default(),
+        })
+    }
+}
+
 /// A blocking function that returns the state after the last entry of the member's log.
 pub(crate) type LogReplay = Arc<dyn Fn() -> Result<State, String> + Send + Sync>;
 
@@ -93,7 +107,12 @@ pub(crate) struct RandomIds {
 
 impl MemberHandle {
     /// Creates a handle with the caller [`Caller::Server`], and spawns its background tasks.
-    pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
+    pub(crate) fn new(
+        node: Node<State>,
+        feeds: Feeds,
+        config: &ServerConfig,
+        ports: Arc<PortState>,
+    ) -> Self {
         let named_cluster_id = stable_hash(&[node.cluster().as_str()]);
         let status = node.watch();
         let availability =
@@ -106,10 +125,9 @@ impl MemberHandle {
             feeds,
             config: config.clone(),
             passwords: Passwords::new(config.bcrypt_cost),
-            grpc_metrics: GrpcMetrics::default(),
+            ports,
             scan_pool: BlockingPool::default(),
             unsent_keys: Arc::new(Semaphore::new(UNSENT_KEYS_MAX)),
-            budgets: Budgets::new(config),
             watch_scheduler,
             token_lifetime: config.token_lifetime,
             named_cluster_id,
@@ -165,8 +183,12 @@ impl MemberHandle {
         &self.shared.passwords
     }
 
+    pub(crate) fn ports(&self) -> &Arc<PortState> {
+        &self.shared.ports
+    }
+
     pub(crate) fn grpc_metrics(&self) -> &GrpcMetrics {
-        &self.shared.grpc_metrics
+        &self.shared.ports.grpc_metrics
     }
 
     /// Returns the pool for reads that scan many keys.
@@ -185,7 +207,7 @@ impl MemberHandle {
     }
 
     pub(crate) fn budgets(&self) -> &Budgets {
-        &self.shared.budgets
+        &self.shared.ports.budgets
     }
 
     pub(crate) fn watch_scheduler(&self) -> &WatchScheduler {

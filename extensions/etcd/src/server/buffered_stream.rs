@@ -63,8 +63,12 @@ impl<I> BufferedStream<I> {
 }
 
 impl<I: AsyncWrite + Unpin> BufferedStream<I> {
-    /// Runs the connection, and flushes the buffer after each poll.
-    pub(crate) async fn drive<C, E>(&self, mut connection: Pin<&mut C>) -> Result<(), StdError>
+    /// Runs the connection, and flushes the buffer after each poll if `may_send` permits that.
+    pub(crate) async fn drive<C, E>(
+        &self,
+        mut connection: Pin<&mut C>,
+        may_send: impl Fn() -> bool,
+    ) -> Result<(), StdError>
     where
         C: Future<Output = Result<(), E>>,
         E: Into<StdError>,
@@ -72,6 +76,9 @@ impl<I: AsyncWrite + Unpin> BufferedStream<I> {
         poll_fn(|cx| {
             self.buffer().received = 0;
             let ended = connection.as_mut().poll(cx).map_err(Into::into);
+            if !may_send() {
+                return ended;
+            }
             match self.buffer().poll_send(cx) {
                 Poll::Ready(Err(error)) if ended.is_pending() => Poll::Ready(Err(error.into())),
                 _ => ended,

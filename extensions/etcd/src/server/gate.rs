@@ -23,7 +23,7 @@ use crate::member::availability::Availability;
 
 /// Minimum time that a request waits for the gate, which is etcd's request timeout. Clients do not
 /// retry writes.
-const WAIT_MIN: Duration = Duration::from_secs(5);
+pub(super) const WAIT_MIN: Duration = Duration::from_secs(5);
 
 /// The gate of a server. Clones share the state.
 #[derive(Clone, Default)]

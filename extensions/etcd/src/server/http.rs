@@ -15,20 +15,11 @@ pub(crate) async fn handle(member: &MemberHandle, method: Method, uri: Uri) -> R
     let path = uri.path().trim_end_matches('/');
     let query = Query(uri.query().unwrap_or_default());
     if let Some(checks) = Check::select(path, query) {
-        return match probes::run(member, checks, query).await {
-            Ok(lines) => text(StatusCode::OK, &lines),
-            Err(lines) => text(StatusCode::SERVICE_UNAVAILABLE, &lines),
-        };
+        return checked(probes::run(member, checks, query).await);
     }
     match path {
-        "/health" => health(member, query).await,
-        "/version" => {
-            let own = env!("CARGO_PKG_VERSION");
-            let versions = format!(
-                r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.6.0","storage":"3.6.0","quorate":"{own}"}}"#
-            );
-            json(StatusCode::OK, versions)
-        }
+        "/health" => health(probes::health(member, query).await),
+        "/version" => version(),
         "/metrics" => match metrics::render(member).await {
             Some(page) => response_with_type(
                 StatusCode::OK,
@@ -41,8 +32,48 @@ pub(crate) async fn handle(member: &MemberHandle, method: Method, uri: Uri) -> R
     }
 }
 
-async fn health(member: &MemberHandle, query: Query<'_>) -> Response<String> {
-    match probes::health(member, query).await {
+/// Handles a probe of a member whose node has not started: the member is alive, and not ready.
+/// Returns `None` for any other request.
+pub(super) fn handle_starting(method: &Method, uri: &Uri) -> Option<Response<String>> {
+    if !matches!(*method, Method::GET | Method::HEAD) {
+        return None;
+    }
+    let path = uri.path().trim_end_matches('/');
+    let query = Query(uri.query().unwrap_or_default());
+    if let Some(checks) = Check::select(path, query) {
+        let result = if path.starts_with("/livez") {
+            Ok(())
+        } else {
+            Err("the member is starting".to_owned())
+        };
+        let results = checks.into_iter().map(|check| (check, result.clone()));
+        return Some(checked(probes::report(results, query)));
+    }
+    match path {
+        "/health" if query.is_serializable() => Some(health(Ok(()))),
+        "/health" => Some(health(Err(probes::NO_LEADER.to_owned()))),
+        "/version" => Some(version()),
+        _ => None,
+    }
+}
+
+fn checked(report: Result<String, String>) -> Response<String> {
+    match report {
+        Ok(lines) => text(StatusCode::OK, &lines),
+        Err(lines) => text(StatusCode::SERVICE_UNAVAILABLE, &lines),
+    }
+}
+
+fn version() -> Response<String> {
+    let own = env!("CARGO_PKG_VERSION");
+    let versions = format!(
+        r#"{{"etcdserver":"{VERSION}","etcdcluster":"3.6.0","storage":"3.6.0","quorate":"{own}"}}"#
+    );
+    json(StatusCode::OK, versions)
+}
+
+fn health(result: Result<(), String>) -> Response<String> {
+    match result {
         Ok(()) => json(
             StatusCode::OK,
             r#"{"health":"true","reason":""}"#.to_owned(),

@@ -21,6 +21,7 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +41,7 @@ use quorate_net::internal::{AcceptLoop, ConnectionLimit, is_loopback};
 use quorate_net::{ByteStream, Socket};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpListener;
+use tokio::sync::SetOnce;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tonic::body::Body;
 use tonic::codegen::Service;
@@ -50,9 +52,9 @@ use crate::config::ServerConfig;
 use crate::gateway;
 use crate::grpc::metrics::code_of;
 use crate::grpc::status::no_leader;
-use crate::intake::{AdmittedCall, ChargedBody, ResponseLimiter, STREAM_WINDOW_BYTES};
-use crate::member::MemberHandle;
+use crate::intake::{AdmittedCall, Budgets, ChargedBody, ResponseLimiter, STREAM_WINDOW_BYTES};
 use crate::member::availability::{has_leader, stopped};
+use crate::member::{MemberHandle, PortState};
 use crate::server::buffered_stream::BufferedStream;
 pub use crate::server::compaction::Retention;
 use crate::server::compaction::compact;
@@ -111,7 +113,8 @@ impl Server {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn new(node: Node<State>, watches: Feeds) -> Self {
-        Self::start(node, watches, &ServerConfig::default())
+        let config = ServerConfig::default();
+        Self::start(node, watches, &config, PortState::new(&config))
     }
 
     /// Creates a server for `node` with the options in `config`. `watches` must come from
@@ -127,11 +130,16 @@ impl Server {
         watches: Feeds,
         config: &ServerConfig,
     ) -> Result<Self, OptionError> {
-        config.check().map(|()| Self::start(node, watches, config))
+        Ok(StartingServer::new(config)?.start(node, watches, |_| ()))
     }
 
-    fn start(node: Node<State>, watches: Feeds, config: &ServerConfig) -> Self {
-        let member = MemberHandle::new(node, watches, config);
+    fn start(
+        node: Node<State>,
+        watches: Feeds,
+        config: &ServerConfig,
+        ports: Arc<PortState>,
+    ) -> Self {
+        let member = MemberHandle::new(node, watches, config, ports);
         let node = member.node();
         tokio::spawn(node.supervise("the timer of leases", advance_lease_time(member.clone())));
         tokio::spawn(node.supervise("the expiry of leases", expire_leases(member.clone())));
@@ -218,14 +226,82 @@ impl Server {
         protocols: Protocols,
         tls: Option<Tls>,
     ) {
-        let _certificates = tls.clone().map(|tls| {
-            self.member
-                .node()
-                .add_health_check(move |findings| tls.check_health(findings))
-        });
-        let limit = ConnectionLimit::Total(self.member.budgets().connections_max);
+        let acceptor = Acceptor {
+            ports: self.member.ports().clone(),
+            server: Arc::new(SetOnce::new_with(Some(self.clone()))),
+        };
+        acceptor.accept(incoming, protocols, tls).await;
+    }
+}
+
+/// A [`Server`] whose node has not started yet, for example because it reads a long log.
+///
+/// Its ports respond to probes: the member is alive, and not ready. Other requests wait for the
+/// node. No port or connection is closed when the node takes over.
+pub struct StartingServer {
+    config: ServerConfig,
+    acceptor: Acceptor,
+}
+
+impl StartingServer {
+    /// Creates a server with the options in `config`.
+    ///
+    /// # Errors
+    /// [`OptionError`] names an option that is outside of its range.
+    pub fn new(config: &ServerConfig) -> Result<Self, OptionError> {
+        config.check()?;
+        Ok(Self {
+            config: config.clone(),
+            acceptor: Acceptor {
+                ports: PortState::new(config),
+                server: Arc::default(),
+            },
+        })
+    }
+
+    /// Returns a future that accepts clients like [`Server::accept_from`]. Drop it if the node
+    /// never starts.
+    pub fn accept_from(
+        &self,
+        incoming: quorate::transport::Incoming,
+        protocols: Protocols,
+        tls: Option<Tls>,
+    ) -> impl Future<Output = ()> + use<> {
+        self.acceptor.clone().accept(incoming, protocols, tls)
+    }
+
+    /// Creates the server for `node` like [`Server::new`], calls `prepare`, and then passes the
+    /// requests of all ports to the server.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn start(self, node: Node<State>, watches: Feeds, prepare: impl FnOnce(&Server)) -> Server {
+        let server = Server::start(node, watches, &self.config, self.acceptor.ports);
+        prepare(&server);
+        // Only this call sets the value.
+        let _ = self.acceptor.server.set(server.clone());
+        server
+    }
+}
+
+/// What a port needs to serve its connections, before and after the start of the node.
+#[derive(Clone)]
+struct Acceptor {
+    ports: Arc<PortState>,
+    /// The server, once its node has started.
+    server: Arc<SetOnce<Server>>,
+}
+
+impl Acceptor {
+    async fn accept(
+        self,
+        incoming: quorate::transport::Incoming,
+        protocols: Protocols,
+        tls: Option<Tls>,
+    ) {
+        let limit = ConnectionLimit::Total(self.ports.budgets.connections_max);
         let is_local = incoming.is_local();
-        let report = remote_clients::report(&self.member, &self.gate, &incoming, tls.as_ref());
+        let address = incoming.to_string();
         let port = AcceptLoop::new("the client port", incoming, limit);
         let serve = |stream, _, closing| {
             serve(
@@ -238,14 +314,51 @@ impl Server {
             )
         };
         let stop = async {
+            let Server { member, gate } = self.server.wait().await;
+            let _certificates = tls.clone().map(|tls| {
+                member
+                    .node()
+                    .add_health_check(move |findings| tls.check_health(findings))
+            });
+            let report = remote_clients::report(member, gate, &address, is_local, tls.as_ref());
             tokio::select! {
-                () = stopped(self.member.availability()) => {}
+                () = stopped(member.availability()) => {}
                 () = reload_periodically(tls.as_ref()) => {}
                 () = report, if protocols != Protocols::Metrics => {}
             }
         };
         // Each connection ends by itself, once it has sent its pending responses.
         serve_port(port, serve, stop, Duration::MAX).await;
+    }
+
+    /// Responds to a request that has arrived before the start of the node.
+    async fn admit_early(
+        self,
+        protocols: Protocols,
+        channel: Channel,
+        user: Option<Arc<str>>,
+        request: Request<Incoming>,
+    ) -> Response<Body> {
+        if let Some(refusal) = protocols.refusal(&request) {
+            return refusal;
+        }
+        let window = charge_window(&self.ports.budgets, &request);
+        if window.is_none() || require_leader::cannot_wait(&request) {
+            return match protocols::unavailable(&request) {
+                Some(response) if !protocols::is_grpc(&request) => response,
+                _ => no_leader().into_http(),
+            };
+        }
+        if let Some(response) = http::handle_starting(request.method(), request.uri()) {
+            // As at the gate, a client port lets a readiness probe wait for the start.
+            let waits = !response.status().is_success() && protocols != Protocols::Metrics;
+            if !waits || timeout(gate::WAIT_MIN, self.server.wait()).await.is_err() {
+                return response.map(Body::new);
+            }
+        }
+        let server = self.server.wait().await.clone();
+        drop(window);
+        admit(server, protocols, channel, user, request).await
     }
 }
 
@@ -275,7 +388,7 @@ async fn promote_periodically(member: MemberHandle) {
 async fn serve(
     stream: ByteStream,
     is_local: bool,
-    server: Server,
+    acceptor: Acceptor,
     protocols: Protocols,
     tls: Option<Tls>,
     mut closing: Closing,
@@ -298,7 +411,7 @@ async fn serve(
         is_encrypted,
         has_certificate: is_encrypted && tls.as_ref().is_some_and(Tls::requires_certificates),
     };
-    let member = server.member.clone();
+    let Acceptor { ports, server } = acceptor.clone();
     let grant = tls.as_ref().map_or_default(|tls| tls.grant(&socket));
     let user = tls.and_then(|tls| tls.user(&socket)).map(Arc::from);
     let stream = ByteStream::from(socket);
@@ -314,35 +427,50 @@ async fn serve(
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE);
     http2
-        .max_concurrent_streams(server.member.budgets().streams_max)
+        .max_concurrent_streams(ports.budgets.streams_max)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
     // This limit counts over the life of a connection, and late messages of cancelled calls count
     // too.
     http2.max_local_error_reset_streams(None);
-    let stream = server.member.grpc_metrics().count_traffic(stream);
-    let limiter = ResponseLimiter::new(server.member.budgets());
-    let service = service_fn(move |request| {
+    let stream = ports.grpc_metrics.count_traffic(stream);
+    let limiter = ResponseLimiter::new(&ports.budgets);
+    let has_request = AtomicBool::new(false);
+    // A client of gRPC sends its calls to the members that have sent their HTTP/2 settings, so a
+    // starting member sends those only to a client that has not waited for them, such as a prober.
+    let may_send = || server.initialized() || has_request.load(Ordering::Relaxed);
+    let service = service_fn(|request| {
         let limiter = limiter.clone();
-        admit(server.clone(), protocols, channel, user.clone(), request)
-            .map(|response| Ok::<_, Infallible>(response.map(|body| limiter.limit(body))))
+        let user = user.clone();
+        let responding = if let Some(server) = server.get() {
+            admit(server.clone(), protocols, channel, user, request)
+        } else {
+            has_request.store(true, Ordering::Relaxed);
+            let early = acceptor
+                .clone()
+                .admit_early(protocols, channel, user, request);
+            Either::Right(early.boxed())
+        };
+        responding.map(|response| Ok::<_, Infallible>(response.map(|body| limiter.limit(body))))
     });
     let buffered = BufferedStream::new(stream);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
+    // The start of the node wakes this task, which then sends its buffer.
+    let revoked = async { channel.revoked(&server.wait().await.member).await };
     let must_close = async {
         tokio::select! {
             () = closing.wait() => {}
-            () = channel.revoked(&member) => {}
+            () = revoked => {}
         }
     };
     let ended = tokio::select! {
         biased;
         () = grant.revoked() => Ok(()),
-        ended = buffered.drive(connection.as_mut()) => ended,
+        ended = buffered.drive(connection.as_mut(), may_send) => ended,
         () = must_close => {
             connection.as_mut().graceful_shutdown();
-            timeout(DRAIN_TIMEOUT, buffered.drive(connection)).await.unwrap_or(Ok(()))
+            timeout(DRAIN_TIMEOUT, buffered.drive(connection, may_send)).await.unwrap_or(Ok(()))
         }
     };
     if let Err(error) = ended {
@@ -409,14 +537,22 @@ fn pass_unread<'a>(
     gate: &'a Gate,
     request: &Request<Incoming>,
 ) -> impl Future<Output = bool> + use<'a> {
-    let is_buffered = request.version() == Version::HTTP_2 && !request.body().is_end_stream();
+    let window = charge_window(member.budgets(), request);
     async move {
-        let mut window = ChargedBody::new(Body::empty(), member.budgets());
-        if is_buffered && window.charge_more(STREAM_WINDOW_BYTES as usize).is_err() {
-            return false;
-        }
+        let Some(_window) = window else { return false };
         gate.pass(member).await
     }
+}
+
+/// Charges the bytes that a client can send while its request waits unread. Returns `None` if the
+/// budget has no room.
+fn charge_window(budgets: &Budgets, request: &Request<Incoming>) -> Option<ChargedBody> {
+    let is_buffered = request.version() == Version::HTTP_2 && !request.body().is_end_stream();
+    let mut window = ChargedBody::new(Body::empty(), budgets);
+    if is_buffered {
+        window.charge_more(STREAM_WINDOW_BYTES as usize).ok()?;
+    }
+    Some(window)
 }
 
 /// Passes a request that is not gRPC to the JSON gateway or an HTTP endpoint.

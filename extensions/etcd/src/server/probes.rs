@@ -9,6 +9,9 @@ use crate::member::availability::has_leader;
 use crate::member::{LOCAL, MemberHandle};
 use crate::state::Alarm;
 
+/// etcd's reason in the response to `/health` of a member without a leader.
+pub(super) const NO_LEADER: &str = "RAFT NO LEADER";
+
 /// The query string of a request.
 #[derive(Clone, Copy)]
 pub(super) struct Query<'a>(pub(super) &'a str);
@@ -23,6 +26,11 @@ impl<'a> Query<'a> {
         pairs
             .filter(move |(key, _)| *key == name)
             .map(|(_, value)| value)
+    }
+
+    /// Returns true if `/health` serves as a liveness probe.
+    pub(super) fn is_serializable(self) -> bool {
+        self.values("serializable").next() == Some("true")
     }
 
     fn excludes(self, name: &str) -> bool {
@@ -42,7 +50,7 @@ pub(super) async fn health(member: &MemberHandle, query: Query<'_>) -> Result<()
     if let Some(name) = alarm {
         return Err(format!("ALARM {name}"));
     }
-    let is_serializable = query.values("serializable").next() == Some("true");
+    let is_serializable = query.is_serializable();
     // A serializable check serves as a liveness probe, and a restart neither frees space nor finds
     // a leader.
     if !is_serializable {
@@ -50,7 +58,7 @@ pub(super) async fn health(member: &MemberHandle, query: Query<'_>) -> Result<()
             check_no_error(member, ProblemKind::DiskFull).await?;
         }
         if !has_leader(&member.status().borrow()) {
-            return Err("RAFT NO LEADER".to_owned());
+            return Err(NO_LEADER.to_owned());
         }
     }
     let level = if is_serializable {
@@ -143,16 +151,27 @@ impl Check {
     }
 }
 
-/// Runs `checks`, and returns the text of the response, as an error if a check has failed.
+/// Runs `checks`, and returns their [`report`].
 pub(super) async fn run(
     member: &MemberHandle,
     checks: Vec<Check>,
     query: Query<'_>,
 ) -> Result<String, String> {
+    let mut results = Vec::new();
+    for check in checks {
+        results.push((check, check.run(member).await));
+    }
+    report(results, query)
+}
+
+/// Returns the text of the response, as an error if a check has failed.
+pub(super) fn report(
+    results: impl IntoIterator<Item = (Check, Result<(), String>)>,
+    query: Query<'_>,
+) -> Result<String, String> {
     let mut lines = String::new();
     let mut has_failed = false;
-    for check in checks {
-        let result = check.run(member).await;
+    for (check, result) in results {
         has_failed |= result.is_err();
         let _ = match result {
             Ok(()) => writeln!(lines, "[+]{} ok", check.name()),

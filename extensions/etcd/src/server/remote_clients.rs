@@ -7,7 +7,6 @@
 use std::future::pending;
 
 use quorate::health::HealthCheckGuard;
-use quorate_net::Incoming;
 use quorate_net::internal::{Exposure, Port, PortRule};
 use tonic::Status;
 
@@ -109,37 +108,33 @@ fn rule(member: &MemberHandle) -> PortRule {
     }
 }
 
-/// Returns a future that logs whether the port refuses other machines or is open to them, and that
-/// keeps the health problem of an open port. It never completes.
-pub(super) fn report(
+/// Logs whether the port at `address` refuses other machines or is open to them, and keeps the
+/// health problem of an open port. Never returns.
+pub(super) async fn report(
     member: &MemberHandle,
     gate: &Gate,
-    incoming: &Incoming,
+    address: &str,
+    is_local: bool,
     tls: Option<&Tls>,
-) -> impl Future<Output = ()> + use<> {
+) {
     let tls = tls.filter(|tls| !tls.is_optional());
     let channel = Channel {
-        is_local: incoming.is_local(),
+        is_local,
         is_encrypted: tls.is_some(),
         has_certificate: tls.is_some_and(Tls::requires_certificates),
     };
-    let address = incoming.to_string();
-    let member = member.clone();
-    let gate = gate.clone();
-    async move {
-        // Until then, the accounts are those of an earlier state.
-        gate.opened().await;
-        let mut accounts = member.feeds().accounts();
-        loop {
-            let has_authentication = accounts.borrow_and_update().is_enabled();
-            let _check = admit(&member, &channel.port(&address, has_authentication));
-            let changed = accounts.wait_for(|it| it.is_enabled() != has_authentication);
-            if changed.await.is_err() {
-                break;
-            }
+    // Until then, the accounts are those of an earlier state.
+    gate.opened().await;
+    let mut accounts = member.feeds().accounts();
+    loop {
+        let has_authentication = accounts.borrow_and_update().is_enabled();
+        let _check = admit(member, &channel.port(address, has_authentication));
+        let changed = accounts.wait_for(|it| it.is_enabled() != has_authentication);
+        if changed.await.is_err() {
+            break;
         }
-        pending::<()>().await;
     }
+    pending::<()>().await;
 }
 
 fn admit(member: &MemberHandle, port: &Port) -> Option<HealthCheckGuard> {

@@ -71,10 +71,7 @@ async fn restored(state: &State) -> (MemberHandle, TempDir) {
         .start()
         .unwrap();
     node.read(|_| ()).await.unwrap();
-    (
-        MemberHandle::new(node, feeds, &ServerConfig::default()),
-        directory,
-    )
+    (member_of(node, feeds), directory)
 }
 
 /// Returns a token for `root`, signed with the key of `state`.
@@ -100,6 +97,11 @@ async fn log_in(member: &MemberHandle) -> String {
 async fn is_root(member: &MemberHandle, token: &str) -> bool {
     let caller = member.identify(Some(token.as_bytes()), None).await;
     member.accounts().check_root(&caller).is_ok()
+}
+
+fn member_of(node: quorate::Node<State>, feeds: crate::Feeds) -> MemberHandle {
+    let config = ServerConfig::default();
+    MemberHandle::new(node, feeds, &config, crate::member::PortState::new(&config))
 }
 
 #[tokio::test]
@@ -159,7 +161,7 @@ async fn inherited_key_before_all_members_can_replace_it_stays_in_use() {
         .transport(LocalNetwork::new().transport(1))
         .start()
         .unwrap();
-    let member = MemberHandle::new(node, feeds, &ServerConfig::default());
+    let member = member_of(node, feeds);
     assert_eq!(
         member.accounts_for_signing().await.unwrap().key(),
         original.accounts.key()
