@@ -75,8 +75,8 @@ impl Daemon for Member<'_> {
 
         let state = State::default();
         let watches = state.watches();
-        let (lifecycle, node, credentials) =
-            on_thread(start_node(settings.clone(), peer_ports, state)).await?;
+        let start = Box::pin(start_node(settings.clone(), peer_ports, state));
+        let (lifecycle, node, credentials) = on_thread(start).await?;
         self.node = Some(node.clone());
         let announcement = lifecycle.announcement().clone();
         let server = starting.start(node.clone(), watches, |server| {
