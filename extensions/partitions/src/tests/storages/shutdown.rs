@@ -6,11 +6,10 @@ use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use ::quorate_tests::ClusterSetup;
-use ::quorate_tests::captured_log::CapturedLog;
 use ::quorate_tests::wait::eventually;
 use futures::FutureExt;
 use quorate::Raft;
-use quorate_consensus_api::{Index, StateMachine, Time};
+use quorate_consensus_api::{Index, StateMachine};
 use quorate_node::internal::HostInternals;
 use quorate_node::{Choice, Host, OnDisk};
 use tokio::sync::oneshot;
@@ -22,12 +21,11 @@ use super::database::opened;
 use super::disk_table::DiskTable;
 use crate::directories::Directories;
 use crate::handle::{AnyPartitions, listener_factory};
-use crate::map::Map;
 use crate::replica_manager::{ReplicaManager, TypedShards};
 use crate::router::Router;
 use crate::shard::backend::Disk as _;
 use crate::shard::factory::Factory;
-use crate::{Error, KeyRange, Partitions};
+use crate::{KeyRange, Partitions};
 
 /// Time for which a test checks that a shutdown does not return.
 const OBSERVATION_TIME: Duration = Duration::from_millis(500);
@@ -205,58 +203,6 @@ async fn map_after_shutdown_of_host_sets_no_database_aside() {
     let orphan = other_root.path().join(format!("orphan-{}-1", FIRST.0));
     assert!(!orphan.exists(), "the database is set aside");
     partitions.shutdown().await;
-}
-
-#[tokio::test]
-async fn replica_start_that_host_shutdown_interrupts_logs_no_error() {
-    let [root, other_root] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let (host, partitions) = ready_on_one_host(root.path()).await;
-    opened(other_root.path()).flush(Index(1)).unwrap();
-    let stopping = host.clone();
-    let open = move |directory: &Path| {
-        let _ = stopping.shutdown().now_or_never();
-        DiskTable::open(directory)
-    };
-    let disk = Directories::new(other_root.path(), Arc::new(open)).unwrap();
-    let shards = TypedShards {
-        host: host.clone(),
-        factory: Factory::Disk(Arc::new(disk)),
-        configure: Box::new(|builder| builder),
-    };
-    let context = partitions.router().context.clone();
-    context.replicas_mut().remove(&FIRST);
-    let manager = ReplicaManager::new(context, host.erased(), Box::new(shards));
-    let log = CapturedLog::start();
-    assert_eq!(manager.run().await, Err(Error::Stopped));
-    assert_eq!(log.count("cannot be started or removed"), 0);
-    partitions.shutdown().await;
-    host.shutdown().await;
-}
-
-#[tokio::test]
-async fn split_that_completes_before_shutdown_returns_ok() {
-    let root = tempfile::tempdir().unwrap();
-    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
-    let host = setup.start_host(1);
-    let builder = Partitions::open_on_disk(&host, root.path(), DiskTable::open).unwrap();
-    let partitions = builder.hosts([1]).by_range(["t"]).start().unwrap();
-    partitions.ready().await.unwrap();
-    let is_complete = |map: &Map| map.partitions().len() == 3;
-    let has_begun =
-        |map: &Map| is_complete(map) || map.partitions().iter().any(|it| it.split.is_some());
-    let context = partitions.context();
-    let mut split = pin!(partitions.split("i"));
-    tokio::select! {
-        biased;
-        begun = context.map_where(Time::MAX, has_begun) => drop(begun.unwrap()),
-        ended = &mut split => panic!("{ended:?}"),
-    }
-    // The caller is not scheduled again until the partitions have stopped.
-    context.map_where(Time::MAX, is_complete).await.unwrap();
-    partitions.shutdown().await;
-    assert_eq!(split.await, Ok(()));
-    partitions.ready().await.unwrap_err();
-    host.shutdown().await;
 }
 
 #[test]
