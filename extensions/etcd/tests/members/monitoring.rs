@@ -195,7 +195,7 @@ async fn readyz_of_learner_or_with_corrupt_alarm_fails() {
         .call::<_, MemberAddResponse>(1, "Cluster/MemberAdd", add)
         .await
         .unwrap();
-    cluster.spawn(4, "existing");
+    cluster.start_member(4, "existing").await;
     assert_response(
         &cluster,
         4,
