@@ -10,6 +10,7 @@ use crate::cluster::PROGRAM;
 const LIMIT_MIB: usize = 288;
 
 #[test]
+#[ignore = "writes 300 MB"]
 fn member_with_database_beyond_memory_limit_serves_and_is_backed_up() {
     let mut process = ProcessCluster::default();
     let serve = "serve --id 1 --data {data} --peer 1={host}:{peer} --client-listen {host}:{client} \
