@@ -9,5 +9,7 @@ mod credentials;
 mod default_engine;
 mod engines;
 mod life_cycle;
+#[cfg(target_os = "linux")]
+mod memory;
 mod own_parts;
 mod start;

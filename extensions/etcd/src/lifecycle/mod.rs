@@ -22,7 +22,7 @@ use quorate::machine::Index;
 use quorate::offline::Survivor;
 use quorate::storage::StorageError;
 use quorate::{FileLog, MultiPaxos, Node, Paxos, Raft, StartError, Tcp};
-use quorate_etcd::{PeerTls, Server, State};
+use quorate_etcd::{Announcement, PeerTls, Server, State};
 use quorate_net::{Incoming, Secret};
 use quorate_program::{Explain, Explanation};
 
@@ -31,6 +31,7 @@ use self::log_replay::LogReplay;
 use self::monitor::Monitor;
 use self::origin::Evidence;
 pub use self::origin::Origin;
+use self::peer_port::PeerPort;
 use self::roster::{Roster, RosterProtocol};
 use crate::flags::{EngineChoice, PeerEncryption, Settings, dialled_address};
 use crate::wal_directory;
@@ -41,8 +42,7 @@ pub struct Lifecycle {
     directory: DataDirectory,
     origin: Origin,
     protocol: RosterProtocol,
-    /// The connections of each peer port that ask for the roster.
-    roster_queries: Vec<Incoming>,
+    peer_ports: Vec<PeerPort>,
 }
 
 /// Refuses the first start of a restored member whose flags name more members than its restore did.
@@ -109,6 +109,9 @@ impl Lifecycle {
             encryption: PeerEncryption::of(settings.peer_tls.as_ref()),
         };
         let saved = directory.load_origin()?;
+        let mut resolved = settings.clone();
+        resolved.resolve_own_urls(saved.is_none()).await;
+        let settings = &resolved;
         let mut origin = match saved.clone() {
             Some(saved) if !join::is_unfinished(&saved, &directory).await => saved,
             None if !settings.initial.clone()?.joins => {
@@ -143,23 +146,27 @@ impl Lifecycle {
             directory.save_origin(&origin)?;
         }
         Ok(Self {
-            settings: settings.clone(),
+            settings: resolved,
             directory,
             origin,
             protocol,
-            roster_queries: Vec::new(),
+            peer_ports: Vec::new(),
         })
+    }
+
+    /// Returns the name and the URLs that the member publishes.
+    pub const fn announcement(&self) -> &Announcement {
+        &self.settings.announcement
     }
 
     pub const fn origin(&self) -> &Origin {
         &self.origin
     }
 
-    /// Starts to accept the connections of the peer ports. Returns, for each port, the connections
-    /// that are no roster queries.
+    /// Takes the peer ports. Returns, for each port, the connections that are no roster queries.
     pub fn divert_roster_queries(&mut self, ports: Vec<Incoming>) -> Vec<Incoming> {
-        let (consensus, roster_queries) = ports.into_iter().map(peer_port::split).unzip();
-        self.roster_queries = roster_queries;
+        let (consensus, peer_ports) = ports.into_iter().map(peer_port::divert).unzip();
+        self.peer_ports = peer_ports;
         consensus
     }
 
@@ -228,7 +235,7 @@ impl Lifecycle {
         }
     }
 
-    /// Gives `server` the member's identity, and starts to respond to roster queries. The returned
+    /// Gives `server` the member's identity, and starts to accept on the peer ports. The returned
     /// future ends with `Ok` once the member was removed from its cluster, and with an error if the
     /// member cannot continue.
     pub fn monitor(
@@ -241,13 +248,14 @@ impl Lifecycle {
             directory,
             origin,
             protocol,
-            roster_queries,
+            peer_ports,
         } = self;
         let replay = LogReplay::new(directory.log());
         server.set_log_replay(move || replay.run());
         server.assign_random_member_ids();
         server.set_random_cluster_id(origin.has_random_id);
-        for (queries, port) in roster_queries.into_iter().zip(&settings.peer_ports) {
+        let roster_queries = peer_ports.into_iter().map(peer_port::accept);
+        for (queries, port) in roster_queries.zip(&settings.peer_ports) {
             let responder = peer_port::respond(
                 queries,
                 port.clone(),
