@@ -6,13 +6,14 @@ use std::time::Duration;
 use quorate_consensus_api::Address;
 use tokio::net::{UdpSocket, lookup_host};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::diagnosis::other_ip_version;
 use crate::driver::Command;
 use crate::error::DiscoveryError;
 
-/// Interval between DNS lookups of a seed.
+/// Interval between DNS lookups of a seed, or of the advertised address.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for the name resolution that determines this machine's own address.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,16 +63,7 @@ pub(crate) async fn advertised_address(
     let mut warn_at = Instant::now() + WARN_INTERVAL;
     loop {
         let endpoint = match &advertised {
-            Some(address) => match resolve(address, local).await.first().copied() {
-                // On Debian, a host's own name resolves locally to a loopback address, which other
-                // machines cannot use.
-                Some(resolved) if resolved.ip().is_loopback() && !local.ip().is_loopback() => {
-                    ip_towards(seeds, local)
-                        .await
-                        .map(|ip| SocketAddr::new(ip, resolved.port()))
-                }
-                resolved => resolved,
-            },
+            Some(address) => resolve_own(address, local, seeds).await,
             None if !local.ip().is_unspecified() => Some(local),
             None => ip_towards(seeds, local)
                 .await
@@ -106,6 +98,52 @@ pub(crate) async fn advertised_address(
             tracing::warn!("discovery retries: {problem}");
         }
         sleep(RESOLVE_BACKOFF).await;
+    }
+}
+
+/// Resolves the `host:port` that this machine advertises.
+async fn resolve_own(address: &str, local: SocketAddr, seeds: &[String]) -> Option<SocketAddr> {
+    let resolved = *resolve(address, local).await.first()?;
+    // On Debian, a host's own name resolves locally to a loopback address, which other machines
+    // cannot use.
+    if resolved.ip().is_loopback() && !local.ip().is_loopback() {
+        let ip = ip_towards(seeds, local).await?;
+        return Some(SocketAddr::new(ip, resolved.port()));
+    }
+    Some(resolved)
+}
+
+/// Adds the tasks that keep resolving the `advertised` address and the `seeds`.
+pub(crate) fn watch(
+    tasks: &mut JoinSet<()>,
+    advertised: Option<String>,
+    seeds: Vec<String>,
+    local: SocketAddr,
+    commands: &mpsc::Sender<Command>,
+) {
+    if let Some(address) = advertised {
+        tasks.spawn(watch_own(address, local, seeds.clone(), commands.clone()));
+    }
+    for (seed, name) in seeds.into_iter().enumerate() {
+        tasks.spawn(watch_seed(seed, name, local, commands.clone()));
+    }
+}
+
+/// Resolves this machine's advertised `address` periodically, and sends the result to the driver.
+/// At the start of a pod, DNS may still have the address of the previous pod of that name.
+async fn watch_own(
+    address: String,
+    local: SocketAddr,
+    seeds: Vec<String>,
+    commands: mpsc::Sender<Command>,
+) {
+    loop {
+        sleep(RESOLVE_INTERVAL).await;
+        if let Some(endpoint) = resolve_own(&address, local, &seeds).await
+            && commands.send(Command::Endpoint(endpoint)).await.is_err()
+        {
+            return;
+        }
     }
 }
 
@@ -174,12 +212,7 @@ fn usable(mut found: Vec<SocketAddr>, local: SocketAddr) -> Vec<SocketAddr> {
 }
 
 /// Resolves a seed periodically, and sends its addresses to the driver whenever they change.
-pub(crate) async fn watch_seed(
-    seed: usize,
-    name: String,
-    local: SocketAddr,
-    commands: mpsc::Sender<Command>,
-) {
+async fn watch_seed(seed: usize, name: String, local: SocketAddr, commands: mpsc::Sender<Command>) {
     let mut known = Vec::new();
     loop {
         let found = lookup(&name).await;

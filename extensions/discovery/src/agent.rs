@@ -189,6 +189,12 @@ impl Agent {
         self.hello_at = Duration::ZERO;
     }
 
+    /// Records the UDP address at which the other machines reach this machine.
+    pub(crate) fn set_endpoint(&mut self, endpoint: SocketAddr) {
+        self.gossip.set_endpoint(endpoint);
+        self.state.start = self.gossip.me().version.start;
+    }
+
     pub(crate) fn take_outbox(&mut self) -> Vec<(SocketAddr, Datagram)> {
         let gossip = self
             .gossip

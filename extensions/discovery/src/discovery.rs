@@ -115,6 +115,7 @@ impl DiscoveryConfig {
         let open_port = self.admit_port(local)?;
         let (endpoint, address) =
             addresses::advertised_address(local, self.advertised.as_deref(), &seeds).await?;
+        let own_name = self.advertised.as_ref().map(|_| address.clone());
         let (file, state) = open(cluster.to_owned(), directory.as_ref().to_owned(), &self).await?;
         let started_at = SystemTime::UNIX_EPOCH
             .elapsed()
@@ -154,9 +155,7 @@ impl DiscoveryConfig {
         let mut tasks = JoinSet::new();
         let failed = driver.assigned.clone();
         tasks.spawn(driver.run(command_receiver, cluster.to_owned()));
-        for (seed, name) in seeds.into_iter().enumerate() {
-            tasks.spawn(addresses::watch_seed(seed, name, local, commands.clone()));
-        }
+        addresses::watch(&mut tasks, own_name, seeds, local, &commands);
         let cluster = cluster.to_owned();
         let mut supervisor = JoinSet::new();
         supervisor.spawn(supervise(tasks, failed));

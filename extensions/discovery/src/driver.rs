@@ -31,6 +31,8 @@ pub(crate) enum Command {
     },
     /// Reports that a seed has only addresses of another IP version.
     OtherIpVersion { seed: usize },
+    /// Reports what this machine's advertised address resolves to.
+    Endpoint(SocketAddr),
     /// Reports the local node's label `zone`.
     Zone(String),
     /// Announces that the process is about to exit.
@@ -220,6 +222,7 @@ impl Driver {
                     seed.has_other_ip_version = true;
                 }
             }
+            Command::Endpoint(endpoint) => self.agent.set_endpoint(endpoint),
             Command::Zone(zone) => self.agent.set_default_zone(zone),
             Command::Depart(departure) => self.agent.announce_departure(departure),
             Command::Follow(join_requests) => self.join_requests = Some(join_requests),

@@ -276,6 +276,19 @@ impl Gossip {
             return;
         };
         self.supersede_at = self.now + SUPERSEDE_INTERVAL;
+        self.restart_after(start);
+    }
+
+    /// Publishes a new UDP address of this machine, as a restart at that address would.
+    pub(crate) fn set_endpoint(&mut self, endpoint: SocketAddr) {
+        if self.me.endpoint != endpoint {
+            self.me.endpoint = endpoint;
+            self.restart_after(self.me.version.start);
+        }
+    }
+
+    /// Takes a record and a SWIM identity that replace those with the start counter `start`.
+    fn restart_after(&mut self, start: u64) {
         self.update_own_record(|me| me.version.start = start.saturating_add(1));
         let peer = Peer::of(&self.me);
         self.with_swim(|swim, runtime| swim.change_identity(peer, runtime));
