@@ -1,6 +1,5 @@
-//! Generates the pages of `docs/flags` from the short help of a program and of its subcommands.
+//! Checks the help of a program and of its subcommands, and generates the pages of `docs/flags` from it.
 
-use std::mem;
 use std::process::Command;
 
 use crate::generated::assert_part_current;
@@ -27,6 +26,31 @@ pub fn assert_flags_current(page: &str, name: &str, path: &str, is_listed: fn(&s
     );
     let page = root().join("docs/flags").join(page).with_extension("md");
     assert_part_current(&page, &reference.text);
+}
+
+/// Checks that `serve --help` of the program at `path` fits on two screens and has the `usual` flags,
+/// and that only `serve --help-all` has the `rare` flags.
+pub fn assert_help_of_serve_is_short(path: &str, usual: &[&str], rare: &[&str]) {
+    let help = |flag| output_of(Command::new(path).env_clear().args(["serve", flag]));
+    let lists = |help: &str, flag: &str| {
+        let mut entries = sections(help).into_iter().flat_map(|it| it.entries);
+        entries.any(|entry| entry.syntax.split(' ').next() == Some(flag))
+    };
+    let short = help("--help").expect("`serve` has a help");
+    assert!(short.lines().count() <= 110, "{short}");
+    let all = help("--help-all").expect("`serve` has a complete help");
+    for flag in usual.iter().chain(&["--help-all", "--data", "--peer"]) {
+        assert!(lists(&short, flag) && lists(&all, flag), "{flag}");
+    }
+    for flag in rare.iter().chain(&["--tls-optional", "--node.heartbeat"]) {
+        assert!(!lists(&short, flag) && lists(&all, flag), "{flag}");
+    }
+}
+
+/// Returns the heading under which `help` lists the subcommand `name`.
+pub fn heading_of(help: &str, name: &str) -> Option<String> {
+    let has_name = |section: &Section| section.entries.iter().any(|it| it.syntax == name);
+    Some(sections(help).into_iter().find(has_name)?.heading)
 }
 
 /// A flag, an argument or a subcommand.
@@ -57,8 +81,13 @@ impl Reference<'_> {
     /// Adds the subcommand that `words` name, and then its own subcommands.
     fn add(&mut self, words: &[&str]) {
         // The help shows the values of environment variables.
-        let help = output_of(Command::new(self.path).env_clear().args(words).arg("-h"));
-        let help = help.expect("the command has a help");
+        let help = |flag| output_of(Command::new(self.path).env_clear().args(words).arg(flag));
+        let short = help("-h").expect("the command has a help");
+        let help = if short.contains(" --help-all  ") {
+            help("--help-all").expect("the command has a complete help")
+        } else {
+            short
+        };
         let (about, _) = help.split_once("Usage:").expect("the help has a usage");
         let title = [[self.name].as_slice(), words].concat().join(" ");
         self.text
@@ -67,8 +96,8 @@ impl Reference<'_> {
         let mut subcommands = Vec::new();
         let mut repeated = Vec::new();
         for mut section in sections(&help) {
-            if section.heading == "Commands" {
-                subcommands = mem::take(&mut section.entries);
+            if section.entries.iter().all(is_subcommand) {
+                subcommands.append(&mut section.entries);
             }
             section.entries.retain(is_documented_flag);
             let is_own = matches!(section.heading.as_str(), "Arguments" | "Options");
@@ -115,10 +144,22 @@ impl Reference<'_> {
     }
 }
 
-/// Returns false for the lines of examples, and for the flags that every command has.
+fn is_subcommand(entry: &Entry) -> bool {
+    let is_in_name = |sign: char| sign.is_ascii_lowercase() || sign == '-';
+    entry.syntax.chars().all(is_in_name) && !entry.syntax.starts_with('-')
+}
+
+/// Returns false for the lines of examples, for the flags that print a help or the version, and for
+/// the options of the library, which have a dot and their own page.
 fn is_documented_flag(entry: &Entry) -> bool {
+    let name = entry.syntax.split(' ').next().unwrap_or_default();
+    let is_of_library = name.starts_with("--") && name.trim_end_matches('.').contains('.');
     entry.syntax.starts_with(['-', '<', '['])
-        && !matches!(entry.syntax.as_str(), "-h, --help" | "-V, --version")
+        && !is_of_library
+        && !matches!(
+            entry.syntax.as_str(),
+            "-h, --help" | "--help-all" | "-V, --version"
+        )
 }
 
 /// Parses a help. The descriptions do not depend on how they were wrapped.

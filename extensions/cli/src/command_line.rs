@@ -8,6 +8,7 @@ use clap_complete::Shell;
 use quorate_program::credentials::{self, CredentialsOptions};
 
 use crate::change::Change;
+use crate::help::with_command_headings;
 use crate::options::Options;
 use crate::{archive, change_engine, recover, restore, upgrade, wait};
 
@@ -37,7 +38,8 @@ impl CommandLine {
     pub(crate) fn definition() -> clap::Command {
         let root = Self::command().mut_args(|flag| flag.help_heading(SHARED_HEADING));
         let shared: Vec<Arg> = root.get_arguments().cloned().collect();
-        root.after_help(EXAMPLES).mut_subcommands(|command| {
+        let root = with_command_headings(root.after_help(EXAMPLES));
+        root.mut_subcommands(|command| {
             let name = command.get_name().to_owned();
             let unused = shared.iter().filter(|flag| !uses(&name, flag));
             // A subcommand's own flag takes the place of a global flag with the same ID.

@@ -72,7 +72,10 @@ pub(crate) fn explain(error: &Error) -> Explanation {
 /// the flags of this program.
 pub(crate) fn with_connection_remedy(explanation: Explanation, errors: &[&Error]) -> Explanation {
     if errors.iter().any(|error| error.is_handshake_failure()) {
-        explanation.with_remedy("check --secret-file, --cluster and the --tls-... flags")
+        explanation.with_remedy(
+            "check that --endpoint names the node's client port, which is usually its \
+             --client-listen, and check --secret-file, --cluster and the --tls-... flags",
+        )
     } else if errors.iter().any(|error| error.is_unreachable()) {
         explanation.with_remedy(
             "check that the node runs, and that --endpoint names its client port, which is usually \

@@ -13,7 +13,7 @@
 //!
 //! | modules | purpose |
 //! |---|---|
-//! | `command_line`, `options`, `credentials`, `run` | parse the arguments, and run a command |
+//! | `command_line`, `help`, `options`, `credentials`, `run` | parse the arguments, and run a command |
 //! | `in_service` | the commands as a part of the program of a service |
 //! | `cluster_state`, `partition_probe`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
@@ -42,6 +42,7 @@ mod exit_code;
 mod failure;
 #[cfg(feature = "standalone")]
 mod groups;
+mod help;
 mod in_service;
 #[doc(hidden)]
 pub mod internal;

@@ -1,6 +1,9 @@
 //! [`Engine`]: the choice of an engine at run time.
 
-use clap::{Arg, ValueEnum};
+use std::ffi::OsStr;
+
+use clap::builder::{EnumValueParser, PossibleValue, StringValueParser, TypedValueParser};
+use clap::{Arg, Command, ValueEnum};
 use quorate::engine::{Engine as _, EngineName};
 use quorate_program::Explanation;
 
@@ -47,6 +50,47 @@ impl Engine {
                 "pass --engine, or build the program with that engine's feature of quorate-service",
             )
         })
+    }
+}
+
+/// The Cargo features of the engines, which are also the values of `--engine`.
+const FEATURES: [&str; 3] = ["raft", "multi-paxos", "paxos"];
+
+/// The parser of `--engine`, for the engines `E` that are compiled in. For another engine, the error
+/// names the Cargo feature.
+#[derive(Clone, Debug)]
+pub struct EngineParser<E: ValueEnum + Send + Sync + 'static>(EnumValueParser<E>);
+
+impl<E: ValueEnum + Send + Sync + 'static> Default for EngineParser<E> {
+    fn default() -> Self {
+        Self(EnumValueParser::new())
+    }
+}
+
+impl<E: ValueEnum + Send + Sync + 'static> TypedValueParser for EngineParser<E> {
+    type Value = E;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        flag: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<E, clap::Error> {
+        let parsed = self.0.parse_ref(command, flag, value);
+        match FEATURES.iter().find(|it| value.eq_ignore_ascii_case(it)) {
+            Some(feature) if parsed.is_err() => {
+                let cause = format!(
+                    "this program was built without that engine; build it with the Cargo feature `{feature}`"
+                );
+                let refusal = StringValueParser::new().try_map(move |_| Err(cause.clone()));
+                refusal.parse_ref(command, flag, value)
+            }
+            _ => parsed,
+        }
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        self.0.possible_values()
     }
 }
 

@@ -2,6 +2,6 @@
 
 pub use crate::credentials::handshake::throttled;
 pub use crate::credentials::tls::ListenerTls;
-pub use crate::engine::describe_engine_flag;
+pub use crate::engine::{EngineParser, describe_engine_flag};
 pub use crate::member::exposure::PlannedPort;
 pub use crate::member::peer::unique_peers;

@@ -3,9 +3,11 @@
 
 use std::sync::mpsc;
 
+use clap::{Arg, Command, ValueEnum};
 use quorate::engine::{DefaultEngine, Engine, EngineName};
 use quorate::local::cluster_on;
 use quorate::{MultiPaxos, Paxos, Raft};
+use quorate_service::internal::EngineParser;
 use quorate_service::{Context, Service};
 use quorate_tests::process::output_of;
 use quorate_tests::process_cluster::ProcessCluster;
@@ -77,5 +79,24 @@ fn help_and_config_file_name_default_engine() {
         let help = output_of(&mut process.command_for(1, PROGRAM, words)).unwrap();
         let help: Vec<_> = help.split_whitespace().filter(|it| *it != "#").collect();
         assert!(help.join(" ").contains("or raft for a new log"), "{words}");
+    }
+}
+
+#[test]
+fn engine_that_is_not_compiled_in_is_refused_with_its_feature() {
+    #[derive(Clone, ValueEnum)]
+    enum OnlyRaft {
+        Raft,
+    }
+    let parser = EngineParser::<OnlyRaft>::default();
+    let command = Command::new("sums").arg(Arg::new("engine").value_parser(parser));
+    let parse = |engine| command.clone().try_get_matches_from(["sums", engine]);
+    assert!(parse("raft").is_ok());
+    for (engine, expected) in [
+        ("paxos", "the Cargo feature `paxos`"),
+        ("zab", "possible values: raft"),
+    ] {
+        let error = parse(engine).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }

@@ -1,12 +1,13 @@
 //! The start and the stop of `serve` and `dev`.
 
 use std::os::unix::net::UnixDatagram;
+use std::process::Command;
 use std::time::Duration;
 
-use quorate_tests::http;
 use quorate_tests::ports::consecutive_ports;
-use quorate_tests::process::output_of;
+use quorate_tests::process::{RERUN, output_of};
 use quorate_tests::process_cluster::ProcessCluster;
+use quorate_tests::{flag_reference, http};
 use serde_json::Value;
 
 use crate::cluster::{PROGRAM, RemindersCluster};
@@ -190,13 +191,51 @@ fn help_of_each_command_is_wrapped() {
     for words in [
         "--help",
         "serve --help",
-        "serve -h",
+        "serve --help-all",
         "dev --help",
         "restore --help",
     ] {
         let help = output_of(&mut process.command_for(1, PROGRAM, words)).unwrap();
         let too_long = help.lines().find(|line| line.chars().count() > 100);
         assert_eq!(too_long, None, "{words}");
+    }
+}
+
+#[test]
+fn help_of_serve_has_usual_flags_and_config_has_all() {
+    let rare = ["--client-read-ca"];
+    flag_reference::assert_help_of_serve_is_short(PROGRAM, &["--gateway-listen"], &rare);
+    let config = output_of(Command::new(PROGRAM).arg("config")).unwrap();
+    for key in ["#data = ", "#client-read-ca = ", "#heartbeat = "] {
+        assert!(config.contains(key), "{key}");
+    }
+}
+
+#[test]
+fn help_lists_commands_under_headings() {
+    let help = output_of(Command::new(PROGRAM).arg("--help")).unwrap();
+    let heading = |name| flag_reference::heading_of(&help, name).unwrap();
+    assert_eq!(
+        ["serve", "call", "add"].map(heading),
+        ["Run", "Requests", "Membership"]
+    );
+    // The service has no commands of its own.
+    assert!(!help.contains("Service:"), "{help}");
+}
+
+#[test]
+fn operator_command_at_another_port_names_endpoint_flag() {
+    let mut process = ProcessCluster::default();
+    let flags = format!("{ALONE} --http {{host}}:{{page}}");
+    process.launch(1, &mut process.command_for(1, PROGRAM, &flags));
+    let status = |port| {
+        let words = format!("status --endpoint {}", process.address(1, port));
+        output_of(&mut process.command_for(1, PROGRAM, &words))
+    };
+    RERUN.until_blocking("the status", || status("client"));
+    for port in ["peer", "page"] {
+        let error = status(port).unwrap_err();
+        assert!(error.contains("check that --endpoint names"), "{error}");
     }
 }
 
@@ -216,5 +255,5 @@ fn reference_of_flags_is_current() {
             "serve" | "dev" | "config" | "call" | "query" | "log" | "replay" | "rehearse"
         )
     };
-    quorate_tests::flag_reference::assert_flags_current("service", "reminders", PROGRAM, is_listed);
+    flag_reference::assert_flags_current("service", "reminders", PROGRAM, is_listed);
 }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use clap::builder::{EnumValueParser, TypedValueParser};
+use clap::builder::TypedValueParser;
 use clap::{Arg, Args, ValueEnum, value_parser};
 use quorate::config::LeaderPlacement;
 use quorate::engine::EngineName;
 use quorate_program::LogOptions;
-use quorate_service::internal::describe_engine_flag;
+use quorate_service::internal::{EngineParser, describe_engine_flag};
 use quorate_service::{Configs, Engine};
 
 use crate::protocol::limits::Limits;
@@ -55,7 +55,7 @@ impl From<EngineChoice> for Engine {
 /// Limits `--engine` to the engines of kv's features, and names the default in its help.
 pub(crate) fn engine_flag(flag: Arg) -> Arg {
     describe_engine_flag(flag, EngineChoice::default().name())
-        .value_parser(EnumValueParser::<EngineChoice>::new().map(Engine::from))
+        .value_parser(EngineParser::<EngineChoice>::default().map(Engine::from))
 }
 
 /// Gives `--cluster` its default. The module `cluster_name` parses the name.
@@ -72,28 +72,28 @@ pub(crate) struct StoreOptions {
     /// Lets a leader serve queries at the read level LEASE locally. The value bounds the clock
     /// drift between any two nodes, in parts per million; 1000 is ample. The same on every node.
     /// Without this option, such a query contacts a majority.
-    #[arg(long, value_name = "PPM", requires = "engine")]
+    #[arg(long, hide_short_help = true, value_name = "PPM", requires = "engine")]
     pub lease_drift_ppm: Option<u32>,
     /// The maximum election timeout. The minimum is half of it. The same on every node.
-    #[arg(long, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
+    #[arg(long, hide_short_help = true, default_value_t = 2000, value_name = "MS", value_parser = election_timeout)]
     pub election_timeout_ms: u64,
     /// The zone that should have the leader. The same on every node.
-    #[arg(long, value_name = "NAME", value_parser = name)]
+    #[arg(long, hide_short_help = true, value_name = "NAME", value_parser = name)]
     pub preferred_zone: Option<String>,
     /// This node's priority as a leader, from 0 to 255. Leadership moves to the member with the
     /// highest priority. The preferred zone ranks above any priority.
-    #[arg(long, default_value_t = 0, value_name = "N")]
+    #[arg(long, hide_short_help = true, default_value_t = 0, value_name = "N")]
     pub leader_priority: u8,
     /// With `rank`, only zone and priority move leadership. With `latency`, it also moves to where
     /// writes are quickest. The same on every node.
-    #[arg(long, default_value = "rank", value_name = "RULE", value_parser = |text: &str| text.trim().parse::<LeaderPlacement>())]
+    #[arg(long, hide_short_help = true, default_value = "rank", value_name = "RULE", value_parser = |text: &str| text.trim().parse::<LeaderPlacement>())]
     pub leader_placement: LeaderPlacement,
     /// The bytes per second that the scrub reads to find damage in the log and the snapshot. 0
     /// disables the scrub.
-    #[arg(long, default_value = "8MiB", value_name = "BYTES", value_parser = bytes)]
+    #[arg(long, hide_short_help = true, default_value = "8MiB", value_name = "BYTES", value_parser = bytes)]
     pub scrub_rate: usize,
     /// The pause between two passes of the scrub, in seconds or with a unit.
-    #[arg(long, default_value = "6h", value_name = "TIME", value_parser = scrub_interval)]
+    #[arg(long, hide_short_help = true, default_value = "6h", value_name = "TIME", value_parser = scrub_interval)]
     pub scrub_interval: u64,
     #[command(flatten)]
     pub passwords: PasswordOptions,

@@ -12,28 +12,28 @@ use crate::units::bytes;
 #[command(next_help_heading = "Limits")]
 pub(crate) struct Limits {
     /// Maximum size of a key, in bytes.
-    #[arg(long, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
+    #[arg(long, hide_short_help = true, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub key_bytes_max: usize,
     /// Maximum size of a value, in bytes.
-    #[arg(long, default_value_t = Self::default().value_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
+    #[arg(long, hide_short_help = true, default_value_t = Self::default().value_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub value_bytes_max: usize,
     /// Maximum size of a command with all its arguments, in bytes. A larger command gets an error.
     /// The client is also disconnected if the command is larger than a SET with the largest key and
     /// value.
-    #[arg(long, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
+    #[arg(long, hide_short_help = true, default_value_t = Self::default().request_bytes_max, value_name = "BYTES", value_parser = command_bytes)]
     pub request_bytes_max: usize,
     /// Maximum number of connected clients. A further client gets an error and is disconnected. The
     /// default is lowered to one client for each 256 KiB of the memory limit.
-    #[arg(long, default_value_t = Self::default().connections_max, value_name = "COUNT", value_parser = count)]
+    #[arg(long, hide_short_help = true, default_value_t = Self::default().connections_max, value_name = "COUNT", value_parser = count)]
     pub connections_max: usize,
     /// Maximum number of commands in flight per connection. Further commands wait in the socket.
-    #[arg(long, default_value_t = Self::default().pipeline_depth_max, value_name = "COUNT", value_parser = count)]
+    #[arg(long, hide_short_help = true, default_value_t = Self::default().pipeline_depth_max, value_name = "COUNT", value_parser = count)]
     pub pipeline_depth_max: usize,
     /// Maximum size of the unread replies of all clients together, in bytes; 16 KiB per client are
     /// not counted. At the limit, the server stops reading from clients with unread replies, and
     /// disconnects a client that reads nothing for a minute. The default is lowered to an eighth of
     /// the memory limit.
-    #[arg(long, default_value_t = Self::default().answers_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
+    #[arg(long, hide_short_help = true, default_value_t = Self::default().answers_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
     pub answers_bytes_max: usize,
     /// The memory limit of the process, if it is known.
     #[arg(skip)]

@@ -140,3 +140,12 @@ fn reference_of_flags_is_current() {
         |_| true,
     );
 }
+
+#[test]
+fn help_of_serve_has_only_usual_flags() {
+    quorate_tests::flag_reference::assert_help_of_serve_is_short(
+        crate::processes::KV,
+        &["--listen", "--requirepass-file"],
+        &["--key-bytes-max", "--scrub-rate"],
+    );
+}

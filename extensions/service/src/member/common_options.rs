@@ -5,7 +5,7 @@ use quorate::config::{CopyId, RecoveryMode};
 
 use crate::configs::Configs;
 use crate::credentials::ClientSecretOptions;
-use crate::engine::Engine;
+use crate::engine::{Engine, EngineParser};
 
 /// The flags that apply to every member, whether it runs alone or with others in one process.
 #[derive(Clone, Debug, Args)]
@@ -17,7 +17,7 @@ pub struct CommonOptions {
     pub cluster: String,
     /// The consensus engine of a new cluster, the same on every node. An existing log keeps its
     /// engine.
-    #[arg(long, value_enum, ignore_case = true)]
+    #[arg(long, value_parser = EngineParser::<Engine>::default(), ignore_case = true)]
     pub engine: Option<Engine>,
     /// This node's zone, for the placement of the leader. With --seeds, the voters are spread over
     /// the zones.

@@ -346,7 +346,7 @@ impl<S: Servable> Definition<S> {
 
     fn run(mut self, add_flags: fn(Command) -> Command, mut words: Vec<OsString>) -> ExitCode {
         set_program_name(&self.name);
-        let root = self.command(add_flags);
+        let root = quorate_cli::internal::with_command_headings(self.command(add_flags));
         leading_flags::move_after_subcommand(&root, &mut words);
         let matches = match settings::parse(root.clone(), &self.name, words) {
             Ok(matches) => matches,

@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
                 Some((other, key)) if other == section => format!("did you mean {key}?"),
                 Some(("", key)) => format!("did you mean {key}, above the first [section]?"),
                 Some((other, key)) => format!("did you mean {key}, under [{other}]?"),
-                None => "--help lists the settings".to_owned(),
+                None => "--help-all lists the settings".to_owned(),
             },
         };
         format!("unknown key {name:?}; {advice}")

@@ -20,6 +20,7 @@
 
 mod environment;
 mod file;
+mod help;
 mod setting;
 mod template;
 #[cfg(test)]
@@ -41,6 +42,9 @@ pub use self::template::template;
 
 /// Adds `--config` to `command`, which is a program or one of its direct subcommands. [`parse`] then
 /// reads its flags from the environment and from that file too.
+///
+/// `--help` then shows the usual flags of a member and the program's own flags, except for those
+/// with [`Arg::hide_short_help`]. `--help-all` shows all flags.
 pub fn configurable(command: Command, program: &str) -> Command {
     let help = format!(
         "A TOML file with settings, whose keys are the names of these flags. A variable such as {} \
@@ -54,7 +58,7 @@ pub fn configurable(command: Command, program: &str) -> Command {
         .help(help)
         .help_heading(None)
         .display_order(0);
-    command.arg(config).args_override_self(true)
+    help::in_two_levels(command.arg(config).args_override_self(true))
 }
 
 /// Parses `words`, which begin with the program's name. A [`configurable`] command also gets the

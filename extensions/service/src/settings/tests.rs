@@ -122,7 +122,7 @@ fn mistake_in_file_fails_with_line_and_remedy() {
             "[nodes]\nheartbeat = '1s'",
             "did you mean the section [node]?",
         ),
-        ("xyz = 1", "--help lists the settings"),
+        ("xyz = 1", "--help-all lists the settings"),
         (
             "[node]\n\nheartbeat = 100",
             "line 7: invalid value \"100\" for node.heartbeat: write a time with its unit",
