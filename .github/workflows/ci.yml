@@ -88,3 +88,17 @@ jobs:
             target/xtask/times.txt
             target/nextest/*/junit.xml
           overwrite: true
+
+  # The manual's two tutorials on Apple silicon, with the Bash, curl, date and sed of macOS.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install Rust and timeout
+        run: |
+          rustup toolchain install 1.100 --profile minimal
+          rustup default 1.100
+          brew install coreutils
+      - name: Run the tutorials
+        run: cargo xtask full outside

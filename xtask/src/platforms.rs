@@ -6,7 +6,7 @@ use xshell::{Shell, cmd};
 use crate::project::{Project, Skipped, is_installed};
 
 const LINUX: &str = "x86_64-unknown-linux-gnu";
-const MACOS: &str = "x86_64-apple-darwin";
+const MACOS: &str = "aarch64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-msvc";
 
 /// The features that every platform has. `tls` needs a C compiler for the target, so it is only
