@@ -1,6 +1,6 @@
 # Three members of quorate-kv, for Kubernetes 1.28 or newer. Adapt the image, the memory and the disk space.
 # README.md gives the reasons, and the steps to update, add and replace members.
-# docs/discovery.md shows how to use --seeds in place of --id and --peer.
+# No real Kubernetes has run this file.
 #
 # Create the passwords first: that of clients, that of operators, and the secret that the members share.
 #   quorate-kv credentials secrets
@@ -73,9 +73,9 @@ spec:
             - --cluster=kv
             - --id=$(NODE_ID)
             - --data=/data/kv
-            - --listen=0.0.0.0:6379
-            - --peer-listen=0.0.0.0:7000
-            - --http=0.0.0.0:8080
+            - --listen=[::]:6379
+            - --peer-listen=[::]:7000
+            - --http=[::]:8080
             - --client-listen=127.0.0.1:6400 # for backups, through `kubectl port-forward`
             - --client-admin-secret-file=/etc/kv/adminpass
             - --requirepass-file=/etc/kv/password
@@ -88,7 +88,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
-            - name: REDISCLI_AUTH # for `kubectl exec kv-1 -- quorate-kv admin`
+            - name: REDISCLI_AUTH # for `kubectl exec kv-1 -- quorate-kv admin --endpoint 6379 status`
               valueFrom:
                 secretKeyRef: {name: kv, key: adminpass}
           ports:

@@ -4,6 +4,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
 
+mod kubernetes;
 mod ports;
 
 use std::io::{ErrorKind, Read, Write};
