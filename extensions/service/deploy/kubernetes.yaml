@@ -46,7 +46,7 @@ spec:
       labels:
         app: orders
     spec:
-      terminationGracePeriodSeconds: 30 # to pass on the vote and the leadership, and to close the log
+      terminationGracePeriodSeconds: 60 # to pass on the vote and the leadership, and to complete requests
       enableServiceLinks: false
       automountServiceAccountToken: false
       affinity:

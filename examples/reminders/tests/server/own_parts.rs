@@ -13,9 +13,11 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream;
+use quorate::client::Permission;
 use quorate_service::axum::body::Body;
+use quorate_service::axum::http::Request;
 use quorate_service::axum::{Router, routing::get};
-use quorate_service::{Context, NoFlags, Service, ServiceError};
+use quorate_service::{Context, NoFlags, OwnListener, Service, ServiceError};
 use quorate_tests::http;
 use quorate_tests::process_cluster::ProcessCluster;
 use quorate_tests::sum::Sum;
@@ -180,6 +182,42 @@ fn stop_waits_for_server_and_task_that_await_it_while_node_serves() {
     running.stop();
     assert_eq!(io::read_to_string(client).unwrap(), "7");
     flush.try_recv().expect("the task has ended by itself");
+}
+
+#[test]
+fn stop_waits_for_connection_on_other_task_and_web_pages_are_refused() {
+    async fn serve(context: Context<Sum, NoFlags>, port: OwnListener) -> Result<(), ServiceError> {
+        let mut connections = Box::pin(port.connections(&[]));
+        while let Some(client) = connections.next().await {
+            let (mut client, node, stop) = (client?, context.node.clone(), context.stopping.wait());
+            tokio::spawn(async move {
+                let verdicts = ["http://localhost", "http://other.test"].map(|origin| {
+                    let request = Request::post("/").header("host", "localhost");
+                    let request = request.header("origin", origin).body(()).unwrap();
+                    let verdict = client
+                        .authorizer()
+                        .authorize_http(&request, Permission::Write);
+                    u8::from(verdict.is_ok())
+                });
+                client.write_all(&verdicts).await.unwrap();
+                stop.await;
+                tokio::time::sleep(Duration::from_millis(500)).await;
+                let sum = node.propose(7).await.unwrap();
+                client.write_all(sum.to_string().as_bytes()).await.unwrap();
+            });
+        }
+        Ok(())
+    }
+    let running = Running::start("--node.request-timeout 10m", |own| {
+        sums().server("--own", move |_| Some(own.clone()), serve)
+    });
+    running.wait_until_ready();
+    let mut client = running.connect("own").unwrap();
+    let mut verdicts = [0; 2];
+    client.read_exact(&mut verdicts).unwrap();
+    assert_eq!(verdicts, [1, 0]);
+    running.stop();
+    assert_eq!(io::read_to_string(client).unwrap(), "7");
 }
 
 #[test]

@@ -50,11 +50,12 @@ impl Access {
     pub(super) fn of_own_server(
         policy: ClientAccess,
         name: &'static str,
+        hosts: Vec<String>,
         protocols: &'static [&'static str],
     ) -> Self {
         Self {
             policy: HttpAccess::new(policy, name),
-            hosts: Vec::new(),
+            hosts,
             protocols,
         }
     }
@@ -82,10 +83,10 @@ impl Access {
 
     /// Returns the permission of a request, if that permission includes `required`, and the grant of
     /// the request's secret.
-    pub(super) fn authorize(
+    pub(super) fn authorize<B>(
         &self,
         caller: Caller,
-        request: &Request,
+        request: &Request<B>,
         required: Permission,
     ) -> Result<(Permission, Grant), GatewayError> {
         self.require_tls(caller)?;

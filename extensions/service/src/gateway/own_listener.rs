@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::http::Request;
 use futures::Stream;
 use futures::stream::poll_fn;
 use quorate::client::{ClientAccess, Permission, enable_keepalive};
@@ -45,6 +46,8 @@ pub struct OwnListener {
     settings: PortSettings,
     stopping: Stopping,
     drain_timeout: Duration,
+    /// Dropped once the port and all its connections are closed.
+    is_open: oneshot::Sender<()>,
 }
 
 impl OwnListener {
@@ -54,6 +57,7 @@ impl OwnListener {
         settings: PortSettings,
         node: &Node<S>,
         stopping: &Stopping,
+        is_open: oneshot::Sender<()>,
     ) -> Self {
         Self {
             flag,
@@ -61,11 +65,13 @@ impl OwnListener {
             settings,
             stopping: stopping.clone(),
             drain_timeout: drain_timeout(node),
+            is_open,
         }
     }
 
     /// Accepts connections until the member stops, which closes the port and ends the stream. The
-    /// stream yields no error, because the port logs its errors and continues.
+    /// stream yields no error, because the port logs its errors and continues. The stop waits for
+    /// the open connections, so close each after its current request.
     ///
     /// If the client port has TLS, each connection has completed its handshake, which offers the
     /// ALPN `protocols`: `h2` for gRPC. Of the connections without an
@@ -75,8 +81,12 @@ impl OwnListener {
         self,
         protocols: &'static [&'static str],
     ) -> impl Stream<Item = io::Result<Connection>> + Send + use<> {
-        let PortSettings { access, limits, .. } = self.settings;
-        let access = Arc::new(Access::of_own_server(access, self.flag, protocols));
+        let PortSettings {
+            access,
+            limits,
+            hosts,
+        } = self.settings;
+        let access = Arc::new(Access::of_own_server(access, self.flag, hosts, protocols));
         let limit = ConnectionLimit::Pending(limits.connections_max.max(PENDING_CONNECTIONS_MIN));
         let port = AcceptLoop::new(self.flag, self.tcp.into(), limit);
         let (accepted, mut connections) = mpsc::channel(1);
@@ -88,7 +98,12 @@ impl OwnListener {
         let serve =
             move |stream, admission, closing| port_state.clone().serve(stream, admission, closing);
         let stop = self.stopping.wait();
-        tokio::spawn(serve_port(port, serve, stop, self.drain_timeout));
+        let serving = serve_port(port, serve, stop, self.drain_timeout);
+        let is_open = self.is_open;
+        tokio::spawn(async move {
+            serving.await;
+            drop(is_open);
+        });
         poll_fn(move |cx| connections.poll_recv(cx).map(|next| next.map(Ok)))
     }
 }
@@ -227,8 +242,22 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
+    /// Checks an HTTP request as the gateway does: it must have the permission `required`, and must
+    /// not come from a web page of another site. Logs a refusal.
+    pub fn authorize_http<B>(
+        &self,
+        request: &Request<B>,
+        required: Permission,
+    ) -> Result<Authorization, GatewayError> {
+        let (permission, grant) = self.access.authorize(self.caller, request, required)?;
+        self.admission.admit();
+        Ok(Authorization { permission, grant })
+    }
+
     /// Checks that a request has the permission `required`, by the connection's certificate or by
     /// `authorization`, which is a header's value such as `Bearer SECRET`. Logs a refusal.
+    ///
+    /// For a protocol that browsers speak, use [`authorize_http`](Self::authorize_http).
     pub fn authorize(
         &self,
         authorization: Option<&[u8]>,

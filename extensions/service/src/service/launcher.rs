@@ -2,11 +2,12 @@
 
 use axum::Router;
 use clap::ArgMatches;
-use futures::TryFutureExt;
+use futures::{FutureExt, TryFutureExt};
 use quorate::Node;
 use quorate::internal::HttpAccess;
 use quorate_net::internal::Exposure;
 use quorate_program::{Explanation, address, shell_word};
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::gateway::Gateway;
@@ -149,9 +150,19 @@ impl<'a, S: Servable> Launcher<'a, S> {
         let listener = port.listen()?;
         if let Some(own) = server.own {
             return jobs.server(&server.name(), |stopping| {
-                let listener = OwnListener::new(own.flag, listener, settings, node, &stopping);
-                let work = (own.start)(node, self.matches, stopping, listener).map_err(explain)?;
-                Ok(work.map_err(explain))
+                let (is_open, closed) = oneshot::channel();
+                let listener =
+                    OwnListener::new(own.flag, listener, settings, node, &stopping, is_open);
+                let work = (own.start)(node, self.matches, stopping.clone(), listener);
+                let work = work.map_err(explain)?;
+                Ok(async move {
+                    work.await.map_err(explain)?;
+                    // The server may have left its connections to other tasks.
+                    if stopping.wait().now_or_never().is_some() {
+                        let _ = closed.await;
+                    }
+                    Ok(())
+                })
             });
         }
         jobs.server(&server.name(), |stopping| {
