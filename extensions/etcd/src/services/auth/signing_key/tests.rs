@@ -99,7 +99,7 @@ async fn is_root(member: &MemberHandle, token: &str) -> bool {
     member.accounts().check_root(&caller).is_ok()
 }
 
-fn member_of(node: quorate::Node<State>, feeds: crate::Feeds) -> MemberHandle {
+fn member_of(node: Node<State>, feeds: crate::Feeds) -> MemberHandle {
     let config = ServerConfig::default();
     MemberHandle::new(node, feeds, &config, crate::member::PortState::new(&config))
 }
