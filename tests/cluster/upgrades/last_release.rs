@@ -221,6 +221,42 @@ async fn new_cluster_refuses_from_each_start_on<E: Engine>() {
     }
 }
 
+/// `data/<commit>` has the log of node 1 of a new and of an upgraded cluster. To write the data of a
+/// new format, run this test with `QUORATE_WRITE_DATA=<directory>`.
+#[cfg(feature = "raft")]
+#[tokio::test]
+async fn stored_age_of_every_format_still_counts() {
+    use quorate::config::FileLogConfig;
+    use quorate_tests::copy_directory;
+
+    let small = || {
+        on_files::<quorate::Raft>(false).logs(|path| {
+            let config = FileLogConfig::default().segment_bytes(64 << 10);
+            FileLog::open_with_config(path, config.files_renumbered(true)).unwrap()
+        })
+    };
+    for (name, is_upgraded) in [("new", false), ("upgraded", true)] {
+        let written = small();
+        if is_upgraded {
+            bootstrap_as_last_release(&written).await;
+        }
+        let started = [1, 2, 3].map(|id| start(&written, id));
+        eventually("the refusal", async || started[0].1.refuses()).await;
+        count_to(&started[0].0, 1).await;
+        stop(started.map(|(node, _)| node)).await;
+        let current =
+            std::env::var_os("QUORATE_WRITE_DATA").map_or(written.directory("data"), Into::into);
+        copy_directory(&written.directory("1"), &current.join(name));
+
+        let stored = quorate_tests::root().join("tests/cluster/upgrades/data/d5b74a72");
+        for data in [current, stored] {
+            let setup = small();
+            copy_directory(&data.join(name), &setup.directory("1"));
+            assert_eq!(accepted_alone(&setup, 1).await, (false, is_upgraded));
+        }
+    }
+}
+
 async fn new_cluster_restarted_before_first_agreement_refuses<E: Engine>() {
     let setup = on_files::<E>(true);
     let refuse_entries = |batch: &Batch| -> Result<(), StorageError> {
