@@ -1,6 +1,7 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use crate::credentials::handshake::throttled;
+pub use crate::credentials::reload::rank_passwords;
 pub use crate::credentials::tls::ListenerTls;
 pub use crate::engine::{EngineParser, describe_engine_flag};
 pub use crate::member::exposure::PlannedPort;

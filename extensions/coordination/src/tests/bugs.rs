@@ -103,7 +103,7 @@ fn collect_bug_names(directory: &Path, names: &mut BTreeSet<String>) {
     {
         if path.is_dir() {
             collect_bug_names(&path, names);
-        } else {
+        } else if path.extension().is_some_and(|it| it == "rs") {
             let text = fs::read_to_string(&path).unwrap();
             let found = text
                 .split("mutated(\"")

@@ -181,7 +181,7 @@ async fn config_file_with_tab_after_each_colon_is_read() {
     let mut cluster = EtcdCluster::new("raft");
     let text = "# é\r\nname:\tn1:tabbed\r\ndata-dir:\t\t{data}\n\
         listen-client-urls:\thttp://{host}:{client}\nlisten-peer-urls:\t'http://{host}:{peer}'\n\
-        initial-cluster-token:\t|\n  é:\té\nquota-backend-bytes:\t-1\n\
+        logger:\t|\n  é:\té\nquota-backend-bytes:\t-1\n\
         client-transport-security:\t\n  client-cert-auth:\tfalse\n";
     let file = cluster.write_file("etcd.yaml", cluster.expand(1, text));
     let mut command = Command::new(PROGRAM);

@@ -127,7 +127,7 @@ impl Passwords {
             let Some(passwords) = accepted.clone() else {
                 continue;
             };
-            reloader.rank(permission, passwords.fingerprints());
+            quorate_service::internal::rank_passwords(reloader, permission, &passwords);
             if !passwords.has_file() {
                 continue;
             }

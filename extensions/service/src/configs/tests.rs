@@ -96,7 +96,13 @@ fn options_without_flag_are_known() {
         .collect();
     assert_eq!(
         missing,
-        ["node.labels", "node.seed", "log.inline", "log.confirmed"]
+        [
+            "node.labels",
+            "node.rejoin-if-empty",
+            "node.seed",
+            "log.inline",
+            "log.confirmed"
+        ]
     );
 }
 

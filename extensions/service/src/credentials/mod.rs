@@ -3,7 +3,7 @@
 
 mod client_secrets;
 pub(crate) mod handshake;
-mod reload;
+pub(crate) mod reload;
 pub(crate) mod tls;
 
 use std::path::PathBuf;

@@ -8,7 +8,7 @@ use quorate::NodeId;
 use quorate::client::Permission;
 use quorate::health::{Condition, Findings, ProblemKind};
 use quorate_lock::lock;
-use quorate_net::internal::{Fingerprints, Ranking};
+use quorate_net::internal::{Fingerprints, PasswordList, Ranking};
 use quorate_net::{Secret, printable};
 use quorate_program::{Explanation, signals};
 
@@ -80,8 +80,7 @@ impl Reloader {
     }
 
     /// Keeps reloads from giving a secret of `credential` to another permission, on any port.
-    #[doc(hidden)]
-    pub fn rank(&self, permission: Permission, credential: Fingerprints) {
+    pub(crate) fn rank(&self, permission: Permission, credential: Fingerprints) {
         lock(&self.0.ranking).add(permission, credential);
     }
 
@@ -143,6 +142,11 @@ impl Reloader {
         }
         *lock(&self.0.failures) = failures;
     }
+}
+
+/// Keeps reloads from giving a password of a program's own port to another permission.
+pub fn rank_passwords(reloader: &Reloader, permission: Permission, passwords: &PasswordList) {
+    reloader.rank(permission, passwords.fingerprints());
 }
 
 impl fmt::Debug for Reloader {

@@ -1,9 +1,9 @@
 //! The limit on the depth of commands and queries, on each way into three members.
 
+use quorate::Client;
 use quorate::client::Secret;
 use quorate::config::ClientConfig;
 use quorate::machine::Raw;
-use quorate::{Client, Error};
 use quorate_tests::http;
 use quorate_tests::process::{Process, output_of, run_with_input};
 use quorate_tests::wait::{Wait, eventually_blocking};
@@ -34,7 +34,13 @@ fn post(gateway: &str, path: &str, nots: usize) -> (u16, String) {
 }
 
 /// Runs three members of `program`. Their client ports take the bytes of `encode`, with up to `nots_max`.
-async fn check_limits(program: &'static str, encode: fn(usize) -> Vec<u8>, nots_max: usize) {
+/// They refuse more with `cause`.
+async fn check_limits(
+    program: &'static str,
+    encode: fn(usize) -> Vec<u8>,
+    nots_max: usize,
+    cause: &str,
+) {
     let members = Members::<3>::start(program);
     let gateway = &members.gateways[0];
 
@@ -45,8 +51,9 @@ async fn check_limits(program: &'static str, encode: fn(usize) -> Vec<u8>, nots_
     for nots in [nots_max + 1, HUGE] {
         let bytes = Raw(encode(nots).into());
         for result in [client.execute(&bytes).await, client.query(&bytes).await] {
-            let is_refused =
-                matches!(&result, Err(Error::Refused { reason }) if reason.contains("deep"));
+            let is_refused = result.as_ref().is_err_and(|error| {
+                !error.may_have_happened() && error.to_string().contains(cause)
+            });
             assert!(is_refused, "{nots}: {result:?}");
         }
     }
@@ -92,10 +99,16 @@ async fn check_limits(program: &'static str, encode: fn(usize) -> Vec<u8>, nots_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deepest_postcard_value_applies_on_all_members_and_deeper_value_is_refused() {
-    check_limits("postcard", postcard, POSTCARD_MAX).await;
+    check_limits("postcard", postcard, POSTCARD_MAX, "levels deep").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deepest_json_value_applies_on_all_members_and_deeper_value_is_refused() {
-    check_limits("json", |nots| json(nots).into(), JSON_MAX).await;
+    check_limits(
+        "json",
+        |nots| json(nots).into(),
+        JSON_MAX,
+        "recursion limit",
+    )
+    .await;
 }
