@@ -130,9 +130,18 @@ pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Runs clippy on the library with each feature alone, and on each program alone.
+/// Runs clippy on the library with each feature alone, on a service without TLS, and on each
+/// program alone.
 pub(crate) fn features(project: &Project) -> Result<()> {
     with_each_feature(project, &["-p", "quorate"])?;
+    let sh = shell(project)?;
+    for feature in ["gateway", "program"] {
+        cmd!(
+            sh,
+            "cargo clippy -q -p quorate-service --no-default-features --features=raft,{feature} {DENY_WARNINGS...}"
+        )
+        .run()?;
+    }
     each_alone(
         project,
         [

@@ -66,7 +66,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "released", outside::released, "programs and data of all releases, and rolling upgrades from the last release"),
     step(Ci, Foreground, "tutorial", |project| outside::tutorial(project, &["raft", "paxos"]), "the commands of the tutorial on operating, with real processes, on Raft and leaderless Paxos"),
 
-    step(Full, Background, "features", lint::features, "clippy on the library with each feature alone, and on each program alone"),
+    step(Full, Background, "features", lint::features, "clippy on the library with each feature alone, on each program alone, and on a service with and without TLS"),
     step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone, and on each package alone"),
     step(Full, Background, "platforms", platforms::check, "the oldest supported Rust, for Linux, macOS and Windows"),
     step(Full, Background, "docs-rs", packages::document, "the documentation of each archive builds as on docs.rs, without warnings"),

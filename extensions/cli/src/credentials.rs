@@ -4,8 +4,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate::client::{ClientCredentials, ClientTls, Secret};
-use quorate::transport::TransportError;
+use quorate::client::{ClientCredentials, Secret};
+#[cfg(feature = "tls")]
+use quorate::{client::ClientTls, transport::TransportError};
 use quorate_program::Explanation;
 
 #[derive(Args, Debug)]
@@ -36,12 +37,33 @@ impl Credentials {
             credentials =
                 credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
         }
+        #[cfg(feature = "tls")]
         if let Some(tls) = self.tls()? {
             credentials = credentials.tls(tls);
         }
+        #[cfg(not(feature = "tls"))]
+        self.refuse_tls()?;
         Ok(credentials)
     }
 
+    #[cfg(not(feature = "tls"))]
+    fn refuse_tls(&self) -> Result<(), Explanation> {
+        let flags = [
+            ("--tls-ca", self.tls_ca.is_some()),
+            ("--tls-cert", self.tls_cert.is_some()),
+            ("--tls-key", self.tls_key.is_some()),
+            ("--tls-server-name", self.tls_server_name.is_some()),
+        ];
+        match flags.into_iter().find(|(_, is_given)| *is_given) {
+            None => Ok(()),
+            Some((flag, _)) => Err(Explanation::new("this program was built without TLS")
+                .with_remedy(format!(
+                    "build it with the feature tls, or leave {flag} and its variable out"
+                ))),
+        }
+    }
+
+    #[cfg(feature = "tls")]
     fn tls(&self) -> Result<Option<ClientTls>, Explanation> {
         let to_message = |error: TransportError| Explanation::new(error);
         let Some(authority) = &self.tls_ca else {

@@ -19,9 +19,9 @@
 //! | feature | adds |
 //! |---|---|
 //! | `program`, on by default | `Service`; includes `gateway` |
-//! | `gateway` | the JSON gateway; includes `tls` |
+//! | `gateway` | the JSON gateway |
 //! | `tonic` | the module `grpc`, for a service's own server; includes `program` |
-//! | `tls` | TLS for all ports |
+//! | `tls`, on by default | TLS for all ports and commands; without it, the flags for TLS are refused |
 //! | `raft`, on by default; `multi-paxos`; `paxos` | that engine; at least one is needed |
 
 // Each feature must compile alone.

@@ -1,5 +1,4 @@
 //! Items that only quorate's own crates use. They may change in any release.
 
 pub use crate::archive::reader::EntryReader;
-#[cfg(feature = "tls")]
 pub use crate::server::access::HttpAccess;

@@ -75,7 +75,7 @@ impl Access {
         let (socket, permission, grant) = self.policy.secure(stream, self.protocols).await?;
         let caller = Caller {
             address,
-            has_tls: matches!(socket, Socket::Tls(_)),
+            has_tls: socket.uses_tls(),
             permission,
         };
         Ok((socket, caller, grant))

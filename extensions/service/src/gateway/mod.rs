@@ -44,6 +44,7 @@ mod requests;
 mod response;
 mod routes;
 mod server;
+#[cfg(feature = "tls")]
 #[cfg(test)]
 mod tests;
 mod upload;

@@ -327,11 +327,9 @@ impl ClientAccess {
 }
 
 /// A [`ClientAccess`] for a port that serves HTTP, such as the JSON gateway of `quorate-service`.
-#[cfg(feature = "tls")]
 #[derive(Debug)]
 pub struct HttpAccess(ClientAccess);
 
-#[cfg(feature = "tls")]
 impl HttpAccess {
     /// Creates the policy of `port`, such as "the gateway", with its own log of refusals.
     pub fn new(access: ClientAccess, port: &'static str) -> Self {
@@ -374,17 +372,33 @@ impl HttpAccess {
 
     /// Returns whether clients must use TLS.
     pub const fn has_tls(&self) -> bool {
-        self.0.tls.is_some()
+        #[cfg(feature = "tls")]
+        if self.0.tls.is_some() {
+            return true;
+        }
+        false
     }
 
     /// Runs the TLS handshake with the ALPN `protocols`, if TLS is configured. Also returns the
     /// permission that the client has without a secret, and the grant of its certificate. A plaintext
     /// connection is returned unchanged, so that the caller can refuse the client with a reason.
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(
+            unused_variables,
+            clippy::unused_async,
+            clippy::unused_async_trait_impl,
+            reason = "with TLS there is more to do"
+        )
+    )]
     pub async fn secure(
         &self,
         stream: ByteStream,
         protocols: &[&str],
     ) -> io::Result<(Socket<ByteStream>, Option<Permission>, Grant)> {
+        #[cfg(not(feature = "tls"))]
+        let socket = Socket::Plain(stream);
+        #[cfg(feature = "tls")]
         let socket = match &self.0.tls {
             Some(tls) => {
                 let accepted = tls.secure_http(stream, protocols).await;
