@@ -21,7 +21,7 @@ const UNUSED: [(&str, &[&str]); 11] = [
     ("http-service", UNUSED_BY_SERVICE),
     ("reminders", UNUSED_BY_SERVICE),
     ("replicated-sqlite", UNUSED_BY_SERVICE),
-    ("quorate-kv", UNUSED_BY_SERVER),
+    ("quorate-kv", UNUSED_BY_SERVICE),
     ("quorate-etcd", UNUSED_BY_SERVER),
     ("disk-state", UNUSED_BY_SERVER),
     ("own-port", UNUSED_BY_SERVER),
@@ -32,9 +32,14 @@ const UNUSED: [(&str, &[&str]); 11] = [
 /// Returns the crates that a build of `package` alone compiles. `cargo metadata` cannot tell,
 /// because it unifies the features of the whole workspace.
 fn compiled_by(package: &str) -> Vec<String> {
+    compiled_with(&["--package", package])
+}
+
+/// Returns the crates that a build with this selection of a package and its features compiles.
+fn compiled_with(selection: &[&str]) -> Vec<String> {
     let output = Command::new(env!("CARGO"))
         .args(["tree", "--locked", "--edges=no-dev", "--prefix=none"])
-        .args(["--package", package])
+        .args(selection)
         .current_dir(root())
         .output()
         .expect("cargo runs");
@@ -68,6 +73,40 @@ fn programs_compile_no_unused_crate() {
 fn compiled_crate_is_reported() {
     let used = [PARTITIONS, TRANSACTIONS, LOAD, PLOTS, CLI];
     assert_eq!(violations(CLI, &used).len(), used.len());
+}
+
+/// Returns the crates that `cargo kv` compiles.
+fn compiled_by_first_command() -> Vec<String> {
+    let config = page(".cargo/config.toml");
+    let alias = config
+        .lines()
+        .find_map(|line| line.strip_prefix("kv = \"run --profile quick "))
+        .and_then(|rest| rest.strip_suffix(" --\""))
+        .expect("the alias `kv` runs a program");
+    compiled_with(&alias.split(' ').collect::<Vec<_>>())
+}
+
+/// jemalloc needs `make`, and it and aws-lc take minutes to build.
+#[test]
+fn first_command_compiles_no_c() {
+    let is_c_compiler = |name: &String| name == "cc";
+    assert!(!compiled_by_first_command().iter().any(is_c_compiler));
+    assert!(compiled_by(CLI).iter().any(is_c_compiler));
+}
+
+#[test]
+fn default_features_keep_jemalloc_and_tls() {
+    for (package, needed) in [
+        ("quorate-kv", "tikv-jemallocator"),
+        ("quorate-service", "rustls"),
+        ("quorate-service", "rcgen"),
+    ] {
+        let compiled = compiled_by(package);
+        assert!(
+            compiled.iter().any(|name| name == needed),
+            "{package} lacks {needed}"
+        );
+    }
 }
 
 /// Returns the crates with an optimisation level in `config` that the program `quorate` does not

@@ -33,14 +33,14 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
         .split_once('\n')
         .context("README.md has no client command")?;
     let words = first.split_whitespace().take_while(|word| *word != "#");
-    let selection: &Vec<&str> = &words.skip(["cargo", "run"].len()).collect();
-    cmd!(sh, "cargo build -q {selection...}").run()?;
-    // The store keeps its data in the current directory.
-    let directory = sh.create_temp_dir()?;
-    sh.change_dir(directory.path());
-    let manifest = project.root().join("Cargo.toml");
-    let store = cmd!(sh, "cargo run -q --manifest-path {manifest} {selection...}");
-    let _store = Server::start(store, &directory.path().join("kv.log"))?;
+    let arguments: &Vec<&str> = &words.skip(["cargo"].len()).collect();
+    // The store keeps its data in the current directory, from which Cargo must find the alias.
+    let directory = project.root().join("target/readme");
+    sh.remove_path(&directory)?;
+    sh.change_dir(sh.create_dir(&directory)?);
+    cmd!(sh, "cargo -q {arguments...} --version").run()?;
+    let store = cmd!(sh, "cargo -q {arguments...}");
+    let _store = Server::start(store, &directory.join("kv.log"))?;
     let is_serving = "until redis-cli -p 6403 ping; do sleep 1; done";
     cmd!(sh, "timeout 60 sh -c {is_serving}").run()?;
     let printed = cmd!(sh, "sh -ec {clients}").read()?;

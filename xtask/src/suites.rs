@@ -273,7 +273,7 @@ pub(crate) fn ignored(project: &Project) -> Result<()> {
 /// have it.
 pub(crate) fn single_engine_build(project: &Project, engine: &str) -> Result<()> {
     let sh = project.shell()?;
-    let features = format!("--features={engine},tcp,file,client,long");
+    let features = format!("--features={engine},tcp,file,client,long,quorate-kv/jemalloc");
     let packages = [
         "--package=quorate",
         "--package=quorate-tests",
