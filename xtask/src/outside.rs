@@ -45,6 +45,14 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     cmd!(sh, "timeout 60 sh -c {is_serving}").run()?;
     let printed = cmd!(sh, "sh -ec {clients}").read()?;
     ensure!(printed == "OK\nhello", "redis-cli printed {printed:?}");
+
+    // The builds for tests have TLS, so only this program can show the refusal.
+    let status = cmd!(sh, "cargo -q {arguments...} status --tls-ca ca.pem");
+    let printed = status.ignore_status().read_stderr()?;
+    ensure!(
+        printed.contains("was built without TLS"),
+        "`status --tls-ca` printed {printed:?}"
+    );
     Ok(())
 }
 
