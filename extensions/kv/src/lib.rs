@@ -7,11 +7,8 @@
 //! redis-cli -p 6403 get greeting               a GET sees every acknowledged SET
 //! ```
 //!
-//! `quorate-kv serve` runs a member of a cluster of several machines. `quorate-kv node` and `quorate-kv join` do the same
-//! with flags alone, for an initial member and for a member that is added later. `quorate-kv admin` (or `redis-cli ADMIN`) changes the membership, as docs/membership.md
-//! describes. `quorate-kv restore` bootstraps a cluster from a backup. `quorate-kv unsafely-recover` is for the
-//! permanent loss of a majority of the disks, as docs/recovery.md describes. `quorate-kv --help` lists the
-//! options.
+//! The program is a [`Service`](quorate_service::Service), so it has the commands of every service:
+//! `serve` runs a member of a cluster of several machines, and `quorate-kv --help` lists the others.
 //!
 //! # Guarantees
 //!
@@ -49,9 +46,9 @@
 //! | `state` | the state machine and its commands, without network or disk |
 //! | `protocol` | RESP, and the translation of Redis commands to commands of the state machine |
 //! | `server` | the Redis listener and its connections |
-//! | `member` | adds the Redis listeners to a member of `quorate-service` |
-//! | `format` | the readers of cluster names in stored data |
-//! | `cli` | the command line and its subcommands |
+//! | `member` | kv's flags, and the Redis server's part in the start of a member |
+//! | `format` | the reader of cluster names in stored data |
+//! | `cli` | the definition of the service, and the subcommand `client` |
 
 // Each feature must compile alone.
 #![cfg(all(
@@ -63,7 +60,6 @@
 
 mod cli;
 mod clock;
-mod console;
 mod format;
 #[doc(hidden)]
 pub mod internal;
@@ -71,7 +67,6 @@ mod member;
 mod protocol;
 mod server;
 mod state;
-mod tls;
 mod units;
 
 pub use cli::run;

@@ -3,9 +3,6 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-pub(crate) use quorate_program::address::{
-    connect as connect_address, listen_or_port as listen_address,
-};
 use quorate_program::{duration, size};
 
 /// Parses a size in bytes, such as 64k, 1mb or 512Mi.

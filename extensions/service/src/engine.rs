@@ -99,7 +99,8 @@ pub(crate) const DEFAULT_ENGINE: EngineName = EngineName("raft");
 
 /// Gives `--engine` its help, which names the program's `default`. The flag has no default value,
 /// because an existing log keeps its engine.
-pub fn describe_engine_flag(flag: Arg, default: EngineName) -> Arg {
+#[cfg(feature = "program")]
+pub(crate) fn describe_engine_flag(flag: Arg, default: EngineName) -> Arg {
     flag.help(format!(
         "The consensus engine, the same on every node. By default the engine of the existing log, \
          or {default} for a new log"

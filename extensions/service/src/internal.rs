@@ -2,8 +2,5 @@
 
 pub use crate::credentials::handshake::throttled;
 pub use crate::credentials::tls::ListenerTls;
-pub use crate::engine::{EngineParser, describe_engine_flag};
-pub use crate::member::exposure::PlannedPort;
-pub use crate::member::jobs::{Jobs, ServerPort};
+pub use crate::engine::EngineParser;
 pub use crate::member::peer::unique_peers;
-pub use crate::members::Members;

@@ -43,6 +43,7 @@ pub mod internal;
 #[cfg(feature = "gateway")]
 mod json_text;
 mod member;
+#[cfg(feature = "program")]
 mod members;
 #[cfg(feature = "gateway")]
 mod read_level;
@@ -67,6 +68,7 @@ pub use crate::credentials::{ClientSecretOptions, CredentialOptions, Credentials
 pub use crate::engine::Engine;
 #[cfg(feature = "program")]
 pub use crate::gateway::own_listener::{Authorization, Authorizer, Connection, OwnListener};
+#[cfg(feature = "program")]
 pub use crate::member::jobs::Stopping;
 pub use crate::member::{
     BoundMember, CommonOptions, DiscoveryOptions, ExposureOptions, Member, MemberOptions,
@@ -74,7 +76,7 @@ pub use crate::member::{
 };
 pub use crate::servable::Servable;
 #[cfg(feature = "program")]
-pub use crate::service::{Context, NoFlags, Service, ServiceError};
+pub use crate::service::{Context, NoFlags, ServerPorts, Service, ServiceError};
 pub use crate::state::State;
 
 /// The pages of the manual about this crate, whose code blocks are doctests.

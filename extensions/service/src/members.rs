@@ -18,7 +18,7 @@ use crate::state::State;
 
 /// The members of a process. They stop together, so that a supervisor notices a failure.
 #[derive(Debug)]
-pub struct Members<S: StateMachine> {
+pub(crate) struct Members<S: StateMachine> {
     state: State<S>,
     running: Vec<Member<S>>,
     jobs: Jobs,
@@ -29,7 +29,7 @@ pub struct Members<S: StateMachine> {
 
 impl<S: Queryable> Members<S> {
     /// Creates members that run on the current runtime.
-    pub fn new(state: State<S>) -> Self {
+    pub(crate) fn new(state: State<S>) -> Self {
         Self {
             state,
             running: Vec::new(),
@@ -40,15 +40,14 @@ impl<S: Queryable> Members<S> {
 
     /// Gives each member and its jobs a runtime with a single thread, so that no thread is woken
     /// between a client and the node.
-    #[must_use]
-    pub fn on_own_threads(mut self) -> Self {
+    pub(crate) fn on_own_threads(mut self) -> Self {
         self.threads = Some(Vec::new());
         self
     }
 
     /// Calls `start`, which must [start](Self::start) a member, and serves until a signal arrives or
     /// something fails. Then stops the jobs and the members gracefully.
-    pub async fn run(
+    pub(crate) async fn run(
         self,
         start: impl AsyncFnOnce(&mut Self) -> Result<(), Explanation>,
     ) -> Result<(), Explanation> {
@@ -60,7 +59,7 @@ impl<S: Queryable> Members<S> {
     }
 
     /// Starts a member. `open` adds its jobs once the node runs, and `/ready` fails until then.
-    pub async fn start(
+    pub(crate) async fn start(
         &mut self,
         mut member: BoundMember,
         open: impl FnOnce(&Node<S>, &mut Jobs) -> Result<(), Explanation>,

@@ -61,8 +61,8 @@ options! {
         /// The URLs of the other nodes' pages, such as `http://10.0.0.2:8080/`, for this page to
         /// link to.
         pages: BTreeMap<NodeId, String> = [BTreeMap::new()] in [any],
-        /// The service's admin command, such as `quorate-kv admin`. The page then suggests
-        /// `quorate-kv admin remove 3` instead of the call `node.remove(3)`. The command must
+        /// The service's admin command, such as `orders`. The page then suggests
+        /// `orders remove 3` instead of the call `node.remove(3)`. The command must
         /// support the subcommands `remove ID` and `address ID ADDRESS`. The page of a host with
         /// partitions always suggests `quorate partitions`.
         admin_command: Option<String> = [None] in [any],

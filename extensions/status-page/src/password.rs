@@ -83,7 +83,8 @@ impl PagePassword {
         }
     }
 
-    fn matches(&self, given: &[u8]) -> bool {
+    /// Returns whether `given` is accepted, for a service that adds its own passwords.
+    pub fn matches(&self, given: &[u8]) -> bool {
         !given.is_empty() && (self.is_right)(given)
     }
 }

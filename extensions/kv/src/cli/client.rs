@@ -9,14 +9,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clap::Args;
 use quorate::client::{ClientCredentials, Remote, Secret};
 use quorate::config::ClientConfig;
 use quorate::{Client, Error};
-use quorate_program::printable;
+use quorate_program::{duration, printable};
+use quorate_service::Peer;
+use quorate_service::internal::unique_peers;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::cli::options::ClientOptions;
 use crate::clock::wall_time;
 use crate::protocol::inline;
 use crate::protocol::limits::Limits;
@@ -26,11 +28,51 @@ use crate::protocol::transaction::{Transaction, exec_reply};
 use crate::server::query::{TimedQuery, advance_log_time};
 use crate::state::command::{Command, Query, Response, Step};
 use crate::state::store::Store;
-use crate::tls::client_tls_from;
-use quorate_service::internal::unique_peers;
+use crate::units::name;
 
 /// Timeout for closing the session. An unclosed session expires later.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The description of the subcommand.
+pub(crate) const ABOUT: &str = "Execute Redis commands exactly once, even if nodes fail: the given command, or else each line of standard input";
+
+/// The flags of `kv client`.
+#[derive(Clone, Debug, Args)]
+#[command(long_about = None)]
+pub(crate) struct ClientOptions {
+    /// The nodes and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401. The
+    /// list may include stopped nodes.
+    #[arg(long, value_name = "ID=ADDR", value_delimiter = ',', required = true)]
+    servers: Vec<Peer>,
+    /// The cluster's name.
+    #[arg(long, default_value = "kv", value_name = "NAME", value_parser = name)]
+    cluster: String,
+    /// A file with the secret, if the nodes require a secret.
+    #[arg(long, value_name = "FILE", env = "QUORATE_SECRET_FILE")]
+    secret_file: Option<PathBuf>,
+    /// Connects with TLS, and trusts the CA certificate in this file.
+    #[arg(long, value_name = "FILE", env = "QUORATE_TLS_CA")]
+    tls_ca: Option<PathBuf>,
+    /// The timeout of a command, including retries on other nodes.
+    #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = deadline)]
+    deadline: Duration,
+    /// The command: its name and its arguments, such as INCR visits.
+    #[arg(
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "WORD"
+    )]
+    words: Vec<String>,
+}
+
+fn deadline(text: &str) -> Result<Duration, String> {
+    let range = Duration::from_millis(1)..=Duration::from_hours(24);
+    let deadline = duration::seconds(text)?;
+    if !range.contains(&deadline) {
+        return Err("write a time from 1ms to 1d".to_owned());
+    }
+    Ok(deadline)
+}
 
 /// Executes the commands and prints the replies. An error states whether the command may have been
 /// applied.
@@ -68,14 +110,19 @@ fn credentials(
         credentials =
             credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
     }
-    if let Some(file) = authority {
-        let tls = client_tls_from(&file)?;
+    match authority {
+        None => Ok(credentials),
         #[cfg(feature = "tls")]
-        return Ok(credentials.tls(tls));
+        Some(file) => {
+            let tls = quorate::client::ClientTls::from_file(file);
+            Ok(credentials.tls(tls.map_err(|error| error.to_string())?))
+        }
         #[cfg(not(feature = "tls"))]
-        match tls {}
+        Some(file) => Err(format!(
+            "this quorate-kv was built without TLS, and cannot use {}",
+            file.display()
+        )),
     }
-    Ok(credentials)
 }
 
 /// A client of the cluster, and the state of its MULTI transaction.
@@ -147,7 +194,7 @@ impl CommandRunner {
             | Request::ReadModifyWrite(_) => {
                 let name = truncated(&words[0], 128);
                 Reply::error(format!(
-                    "ERR {name} belongs to a connection, and `quorate-kv client` has none; use redis-cli, or `quorate-kv admin`"
+                    "ERR {name} belongs to a connection, and `quorate-kv client` has none; use redis-cli"
                 ))
             }
         }

@@ -1,166 +1,170 @@
-//! [`RedisPorts`]: adds the listeners for Redis clients to a member.
+//! [`RedisServer`]: adds the server for Redis clients to a member.
 
 pub(crate) mod options;
 
+use std::collections::BTreeSet;
 use std::future::pending;
 
-use quorate::Node;
-use quorate_net::internal::Exposure;
-use quorate_program::Explanation;
-use quorate_service::internal::{Jobs, Members, PlannedPort, ServerPort};
-use quorate_service::{BoundMember, Configs, MemberOptions, MemberSetup, Placement, Reloader};
+use quorate::Status;
+use quorate::client::Permission;
+use quorate_program::shell_word;
+use quorate_service::internal::ListenerTls;
+use quorate_service::{Context, MemberSetup, ServerPorts, ServiceError};
 use quorate_status_page::PagePassword;
+use tokio::net::TcpListener;
 
-use crate::console;
-use crate::member::options::{EngineChoice, StoreOptions};
+use crate::format::resolve_cluster_name;
+use crate::member::options::{FIRST_PORT, Listen, StoreOptions};
 use crate::protocol::limits::Limits;
 use crate::server::passwords::Passwords;
 use crate::server::serve;
 use crate::state::store::Store;
 
-/// The ports of a member for Redis clients, with their limits and passwords.
-pub(crate) struct RedisPorts {
-    listen: String,
-    tls_listen: Option<String>,
+/// The IDs and the default client ports of the three local nodes. The first port is the default
+/// endpoint of the operator's commands, and the Redis ports follow it.
+const LOCAL_CLIENT_PORTS: [(u64, u16); 3] = [(1, 6400), (2, 6404), (3, 6405)];
+
+/// The settings of a member's server for Redis clients.
+pub(crate) struct RedisServer {
     limits: Limits,
     /// The warnings about limits that were lowered.
     warnings: Vec<String>,
     passwords: Passwords,
+    tls: Option<ListenerTls>,
+    has_archive: bool,
+    /// The members in `--peer`, if this member is one of the initial members.
+    listed: Option<BTreeSet<u64>>,
 }
 
-impl RedisPorts {
-    /// Reads the passwords and the credentials. `configure` may change the library's options. An
-    /// error names the file and the fault.
-    pub(crate) fn load(
-        listen: String,
-        tls_listen: Option<String>,
-        member: MemberOptions,
-        store: &StoreOptions,
-        configure: impl FnOnce(&mut Configs),
-    ) -> Result<(Self, MemberSetup), Explanation> {
-        #[cfg(feature = "paxos")]
-        if store.lease_drift_ppm.is_some()
-            && member.common.engine == Some(EngineChoice::Paxos.into())
-        {
-            return Err(quorate::StartError::Options {
-                field: "lease_drift_ppm",
-                problem: "is for engines with a leader, which may hold a lease; leave it out"
-                    .into(),
-            }
-            .into());
+/// Reads the passwords, and completes `setup`. An error names the file and the fault.
+pub(crate) fn prepare(
+    options: StoreOptions,
+    setup: &mut MemberSetup,
+) -> Result<(ServerPorts, RedisServer), ServiceError> {
+    #[cfg(feature = "paxos")]
+    if options.lease_drift_ppm.is_some()
+        && setup.options.common.engine == Some(quorate_service::Engine::Paxos)
+    {
+        return Err(Box::new(quorate::StartError::Options {
+            field: "lease_drift_ppm",
+            problem: "is for engines with a leader, which may hold a lease; leave it out".into(),
+        }));
+    }
+    resolve_cluster_name(&mut setup.options.common.cluster, &setup.options.data);
+    let passwords = options.passwords.load();
+    let passwords = passwords.map_err(quorate_service::Explanation::from)?;
+    passwords.add_to(setup.credentials.reloader());
+    if passwords.are_required() {
+        // The page also takes the passwords of Redis clients.
+        let page = &mut setup.configs.status_page.password;
+        let (own, of_clients) = (page.take(), passwords.clone());
+        *page = Some(PagePassword::verified_by(move |given| {
+            of_clients.is_known(given) || own.as_ref().is_some_and(|own| own.matches(given))
+        }));
+    }
+    let (flag, address) = match options.listen {
+        Listen::Address(address) => ("--listen", address),
+        Listen::Local(port) => {
+            prepare_local_client_port(setup, port, &passwords);
+            ("--port", format!("127.0.0.1:{port}"))
         }
-        let (limits, warnings) = store.limits.effective();
-        let passwords = store.passwords.load()?;
-        let mut configs = store.configs(&limits);
-        configure(&mut configs);
-        // The page uses the same passwords as the port for Redis clients.
-        let known = passwords.clone();
-        let page_password = PagePassword::verified_by(move |given| known.is_known(given));
-        configs.status_page.password = passwords.protect_page().then_some(page_password);
-        configs.status_page.password_option = Some("--http-password-file".to_owned());
-        let reloader = Reloader::announcing(|message| console::print(message));
-        let mut setup = MemberSetup::load(member, configs, reloader)?;
-        passwords.add_to(setup.credentials.reloader());
-        setup.default_engine = EngineChoice::default().name();
-        setup.program = "quorate-kv";
-        let mut add = |flag, address, has_tls| {
-            let port = PlannedPort {
-                flag,
-                address,
-                exposure: Exposure::of_password(passwords.are_required(), has_tls),
-                remedy: "pass client.secret to --requirepass-file",
-                reports_itself: false,
-            };
-            port.add_to(&mut setup)
-        };
-        let listen = add("--listen", listen, false);
-        let tls_listen = tls_listen.map(|address| add("--tls-listen", address, true));
-        let ports = Self {
-            listen,
-            tls_listen,
-            limits,
-            warnings,
-            passwords,
-        };
-        Ok((ports, setup))
+    };
+    let mut ports = ServerPorts::new(flag, address, "pass client.secret to --requirepass-file");
+    ports.tls = options.tls_listen.map(|address| ("--tls-listen", address));
+    ports.has_password = passwords.are_required();
+    ports.example = Some(|address| format!("{} set greeting hello", redis_cli(address)));
+    if !has_port_for_operators(setup) {
+        ports.admin_command = Some(|address| format!("{} --user admin ADMIN", redis_cli(address)));
     }
+    let (limits, warnings) = options.limits.effective();
+    let member = &setup.options;
+    let is_initial = member.is_listed() && !member.join;
+    let server = RedisServer {
+        limits,
+        warnings,
+        passwords,
+        tls: setup.credentials.client_tls().cloned(),
+        has_archive: member.archive.is_some(),
+        listed: is_initial.then(|| member.peers.iter().map(|peer| peer.id).collect()),
+    };
+    Ok((ports, server))
+}
 
-    /// Returns the address for clients without TLS.
-    pub(crate) fn address(&self) -> &str {
-        &self.listen
-    }
-
-    /// Starts the member, and returns once it serves clients. An error states the cause and the
-    /// remedy.
-    pub(crate) async fn start(
-        self,
-        mut member: BoundMember,
-        members: &mut Members<Store>,
-    ) -> Result<Node<Store>, Explanation> {
-        let placement = member.placement().await?;
-        let id = placement.id;
-        for message in &self.warnings {
-            console::warn(format_args!("node {id}: {message}"));
+/// Opens the default client port of a local node. It needs no credential, so it stays closed if
+/// Redis clients need a password. With another `first_port`, a second cluster may be using it.
+fn prepare_local_client_port(setup: &mut MemberSetup, first_port: u16, passwords: &Passwords) {
+    let member = &mut setup.options;
+    if passwords.are_required() {
+        if setup.access.is_open_to(Permission::Administer) {
+            setup.access = setup.access.clone().anonymous(Permission::Write);
         }
-        let admin_command = self.admin_command(&member.setup.options, &placement);
-        member.setup.configs.status_page.admin_command = Some(admin_command);
-        let started = self.start_placed(member, members).await;
-        started.map_err(|error| error.with_context(format!("node {id}")))
+    } else if first_port == FIRST_PORT && member.client_listen.is_none() {
+        let own = LOCAL_CLIENT_PORTS.iter().find(|it| Some(it.0) == member.id);
+        member.client_listen = own.map(|(_, port)| format!("127.0.0.1:{port}"));
     }
+}
 
-    async fn start_placed(
-        self,
-        member: BoundMember,
-        members: &mut Members<Store>,
-    ) -> Result<Node<Store>, Explanation> {
-        let plain = ServerPort::reserve("--listen", &self.listen).await?;
-        let tls = member.setup.credentials.client_tls().cloned();
-        let encrypted = match self.tls_listen.as_ref().zip(tls) {
-            Some((address, tls)) => {
-                Some((ServerPort::reserve("--tls-listen", address).await?, tls))
-            }
-            None => None,
-        };
-        let has_archive = member.setup.options.archive.is_some();
-        let open = |node: &Node<Store>, jobs: &mut Jobs| {
-            let plain = plain.listen()?;
-            let encrypted = encrypted.map(|(port, tls)| port.listen().map(|it| (it, tls)));
-            let encrypted = encrypted.transpose()?;
-            jobs.server("the server for Redis clients", |stopping| {
-                let (node, stop) = (node.clone(), stopping.wait());
-                let clients = serve(plain, encrypted, node, self.limits, self.passwords, stop);
-                Ok(async move {
-                    let connections = clients.await.map_err(Explanation::new)?;
-                    // Clients get the replies to their requests in flight while the node stops. But a
-                    // write that is acknowledged from now on might not reach an archive.
-                    if !has_archive {
-                        tokio::spawn(async move {
-                            let _connections = connections;
-                            pending::<()>().await;
-                        });
-                    }
-                    Ok(())
-                })
-            })
-        };
-        Box::pin(members.start(member, open)).await
-    }
-
-    /// Returns the start of the commands that the status page suggests. The reader of the page may
-    /// be on another machine.
-    fn admin_command(&self, options: &MemberOptions, placement: &Placement) -> String {
-        let has_admin_secret = options
+/// Returns whether the member has a client port on which somebody may change the cluster.
+fn has_port_for_operators(setup: &MemberSetup) -> bool {
+    let member = &setup.options;
+    let mut authorities = member.credentials.client_authorities.iter();
+    let has_operators = setup.access.is_open_to(Permission::Administer)
+        || member
             .common
             .client_secrets
             .client_admin_secret_file
-            .is_some();
-        let (program, address) = match &options.client_listen {
-            Some(address) if has_admin_secret => ("quorate", address),
-            _ => ("quorate-kv admin", &self.listen),
-        };
-        format!(
-            "{program} --endpoint {}",
-            quorate_program::shell_word(&placement.reachable_address(address))
-        )
+            .is_some()
+        || authorities.any(|(permission, _)| *permission == Permission::Administer);
+    member.client_listen.is_some() && has_operators
+}
+
+/// Returns the command that connects `redis-cli` to `address`.
+fn redis_cli(address: &str) -> String {
+    match address.rsplit_once(':').unwrap_or_default() {
+        ("127.0.0.1", port) => format!("redis-cli -p {port}"),
+        (host, port) => {
+            let host = shell_word(host.trim_matches(['[', ']']));
+            format!("redis-cli -h {host} -p {port}")
+        }
+    }
+}
+
+impl RedisServer {
+    /// Serves clients until the member stops.
+    pub(crate) async fn run(
+        self,
+        Context { node, stopping, .. }: Context<Store, StoreOptions>,
+        plain: TcpListener,
+        encrypted: Option<TcpListener>,
+    ) -> Result<(), ServiceError> {
+        for message in &self.warnings {
+            tracing::warn!("node {}: {message}", node.id());
+        }
+        if let Some(listed) = &self.listed {
+            warn_if_peers_differ(&node.status(), listed);
+        }
+        let encrypted = encrypted.zip(self.tls);
+        let stop = stopping.wait();
+        let connections = serve(plain, encrypted, node, self.limits, self.passwords, stop).await?;
+        // Clients get the replies to their requests in flight while the node stops. But a write that
+        // is acknowledged from now on might not reach an archive.
+        if !self.has_archive {
+            tokio::spawn(async move {
+                let _connections = connections;
+                pending::<()>().await;
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Warns if `--peer` differs from the membership in the log. `--peer` defines the membership only
+/// when the cluster bootstraps.
+fn warn_if_peers_differ(status: &Status, listed: &BTreeSet<u64>) {
+    let logged: BTreeSet<u64> = status.membership.members().map(|id| id.0).collect();
+    if *listed != logged {
+        tracing::warn!(
+            "--peer names the members {listed:?}, but the log has {logged:?}; the log takes precedence, correct --peer"
+        );
     }
 }

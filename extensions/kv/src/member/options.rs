@@ -2,73 +2,38 @@
 
 use std::time::Duration;
 
-use clap::builder::TypedValueParser;
-use clap::{Arg, Args, ValueEnum, value_parser};
+use clap::Args;
 use quorate::config::LeaderPlacement;
-use quorate::engine::EngineName;
-use quorate_program::LogOptions;
-use quorate_service::internal::{EngineParser, describe_engine_flag};
-use quorate_service::{Configs, Engine};
+use quorate_program::address::listen_or_port;
+use quorate_service::Configs;
 
 use crate::protocol::limits::Limits;
 use crate::server::passwords::PasswordOptions;
 use crate::units::{bytes, milliseconds, name, seconds};
 
-/// The engines that are compiled in.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub(crate) enum EngineChoice {
-    #[cfg(feature = "raft")]
-    Raft,
-    #[cfg(feature = "multi-paxos")]
-    MultiPaxos,
-    #[cfg(feature = "paxos")]
-    Paxos,
+/// The default Redis port of the first of the three local nodes.
+pub(crate) const FIRST_PORT: u16 = 6401;
+
+/// The place at which a member serves Redis clients.
+#[derive(Clone, Debug)]
+pub(crate) enum Listen {
+    /// `--listen` of `serve`.
+    Address(String),
+    /// `--port` of `dev`.
+    Local(u16),
 }
 
-impl EngineChoice {
-    pub(crate) fn name(self) -> EngineName {
-        EngineName(Engine::from(self).name())
-    }
-}
-
-impl Default for EngineChoice {
-    /// Returns the engine of a new log: the last engine that is compiled in.
-    fn default() -> Self {
-        let engine = Self::value_variants().last();
-        *engine.expect("this crate is empty without an engine")
-    }
-}
-
-impl From<EngineChoice> for Engine {
-    fn from(choice: EngineChoice) -> Self {
-        match choice {
-            #[cfg(feature = "raft")]
-            EngineChoice::Raft => Self::Raft,
-            #[cfg(feature = "multi-paxos")]
-            EngineChoice::MultiPaxos => Self::MultiPaxos,
-            #[cfg(feature = "paxos")]
-            EngineChoice::Paxos => Self::Paxos,
-        }
-    }
-}
-
-/// Limits `--engine` to the engines of kv's features, and names the default in its help.
-pub(crate) fn engine_flag(flag: Arg) -> Arg {
-    describe_engine_flag(flag, EngineChoice::default().name())
-        .value_parser(EngineParser::<EngineChoice>::default().map(Engine::from))
-}
-
-/// Gives `--cluster` its default. The module `cluster_name` parses the name.
-pub(crate) fn cluster_flag(flag: Arg) -> Arg {
-    flag.required(false)
-        .default_value("kv")
-        .value_parser(value_parser!(String))
-}
-
-/// kv's own flags for every member, whether it runs alone or in a three-node process.
+/// kv's own flags for `serve` and `dev`.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Leadership and scrub")]
 pub(crate) struct StoreOptions {
+    /// The address for Redis clients, such as 0.0.0.0:6379.
+    #[arg(long, value_name = "ADDR", value_parser = |text: &str| listen_or_port(text).map(Listen::Address), help_heading = "Redis clients")]
+    pub listen: Listen,
+    /// The address for Redis clients with TLS, such as 0.0.0.0:6380. --listen stays unencrypted,
+    /// and may then be a loopback address.
+    #[arg(long, value_name = "ADDR", value_parser = listen_or_port, help_heading = "Redis clients")]
+    pub tls_listen: Option<String>,
     /// Lets a leader serve queries at the read level LEASE locally. The value bounds the clock
     /// drift between any two nodes, in parts per million; 1000 is ample. The same on every node.
     /// Without this option, such a query contacts a majority.
@@ -99,15 +64,12 @@ pub(crate) struct StoreOptions {
     pub passwords: PasswordOptions,
     #[command(flatten)]
     pub limits: Limits,
-    #[command(flatten, next_help_heading = "Logging")]
-    pub log: LogOptions,
 }
 
 impl StoreOptions {
-    /// Returns the library's options for these flags and the effective `limits`. The request
-    /// deadline is longer than an election.
-    pub(crate) fn configs(&self, limits: &Limits) -> Configs {
-        let mut configs = Configs::default();
+    /// Sets the library's options that these flags stand for. The request timeout is longer than an
+    /// election.
+    pub(crate) fn apply_to(&self, configs: &mut Configs) {
         let election_timeout_max = Duration::from_millis(self.election_timeout_ms);
         let request_timeout = configs
             .node
@@ -115,6 +77,7 @@ impl StoreOptions {
             .max(election_timeout_max * 5 / 2);
         configs.node = configs
             .node
+            .clone()
             .preferred_zone(self.preferred_zone.clone())
             .leader_priority(self.leader_priority)
             .leader_placement(self.leader_placement)
@@ -123,7 +86,7 @@ impl StoreOptions {
             .request_timeout(request_timeout);
         configs.log.scrub_bytes_per_second = self.scrub_rate as u64;
         configs.log.scrub_interval = Duration::from_secs(self.scrub_interval);
-        configs.client_port.connections_max = limits.connections_max;
+        configs.client_port.connections_max = self.limits.effective().0.connections_max;
         #[cfg(feature = "raft")]
         {
             configs.raft.lease_drift_ppm_max = self.lease_drift_ppm;
@@ -132,7 +95,6 @@ impl StoreOptions {
         {
             configs.multi_paxos.lease_drift_ppm_max = self.lease_drift_ppm;
         }
-        configs
     }
 }
 

@@ -1,5 +1,4 @@
-//! The ADMIN command, which `kv admin` also sends: membership changes, leadership transfer, status
-//! and snapshots.
+//! The ADMIN command: membership changes, leadership transfer, status and snapshots.
 //!
 //! ADMIN MEMBERS | STATUS | ADD id address | PROMOTE id | REMOVE id [FORCE] | ADDRESS id address |
 //! TRANSFER [id] | SNAPSHOT
@@ -97,7 +96,7 @@ pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
         AdminRequest::Remove { id, .. } => match node.remove(id).await {
             Err(Error::WouldLoseQuorum { problem }) => {
                 return Reply::error(format!(
-                    "ERR {problem}; an operator can force it: ADMIN REMOVE {id} FORCE, or quorate-kv admin remove {id} --force; it did not happen"
+                    "ERR {problem}; an operator can force it: ADMIN REMOVE {id} FORCE; it did not happen"
                 ));
             }
             done => done,

@@ -37,7 +37,6 @@ use tokio::sync;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::console;
 use crate::protocol::limits::Limits;
 use crate::server::backlog::Backlog;
 use crate::server::close_reason::CloseReason;
@@ -127,10 +126,10 @@ impl Server {
             || "an unknown address".to_owned(),
             |address| address.to_string(),
         );
-        console::warn(format_args!(
+        tracing::warn!(
             "node {}: the client at {client} {event}",
             self.node.status().node
-        ));
+        );
     }
 }
 

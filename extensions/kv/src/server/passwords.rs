@@ -2,7 +2,7 @@
 //!
 //! There are two users. `default`, which Redis clients use if they name no user, may read and
 //! write. `admin` may also send ADMIN. If only one password is set, both users have that password
-//! and all permissions. The password of the status page belongs to no user.
+//! and all permissions.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use quorate_service::Reloader;
 
 /// The command-line options for passwords.
 #[derive(Clone, Default, Debug, Args)]
-#[command(next_help_heading = "Passwords")]
+#[command(next_help_heading = "Redis clients")]
 pub(crate) struct PasswordOptions {
     /// The password for Redis clients, as a variable or in the configuration file.
     #[arg(long, hide = true, value_name = "PASSWORD", value_parser = parse_password, conflicts_with = "requirepass_file")]
@@ -32,10 +32,6 @@ pub(crate) struct PasswordOptions {
     /// from KV_ADMINPASS.
     #[arg(long, value_name = "FILE")]
     pub adminpass_file: Option<PathBuf>,
-    /// A file whose first line is a password for the status page and /metrics. The password permits
-    /// no Redis command.
-    #[arg(long, value_name = "FILE")]
-    pub http_password_file: Option<PathBuf>,
 }
 
 impl PasswordOptions {
@@ -45,7 +41,6 @@ impl PasswordOptions {
         Ok(Passwords {
             default: load(self.requirepass.as_ref(), self.requirepass_file.as_deref())?,
             admin: load(self.adminpass.as_ref(), self.adminpass_file.as_deref())?,
-            page: load(None, self.http_password_file.as_deref())?,
         })
     }
 }
@@ -64,21 +59,6 @@ pub(crate) fn refuse_in_arguments(words: &[OsString]) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the password that a client with this file sends. An error names the file and the fault.
-pub(crate) fn read(path: &Path) -> Result<String, String> {
-    password_file(path)
-        .read_current_line()
-        .map_err(|error| error.to_string())
-}
-
-fn password_file(path: &Path) -> PasswordFile {
-    PasswordFile {
-        path: path.to_owned(),
-        subject: "the password",
-        format: PasswordFormat::Line,
-    }
-}
-
 /// Returns the passwords in `file`, or else the `inline` password. Returns `None` if neither is
 /// given.
 fn load(
@@ -88,8 +68,12 @@ fn load(
     let Some(path) = file else {
         return Ok(inline.cloned());
     };
-    let passwords =
-        PasswordList::from_file(password_file(path)).map_err(|error| error.to_string())?;
+    let file = PasswordFile {
+        path: path.to_owned(),
+        subject: "the password",
+        format: PasswordFormat::Line,
+    };
+    let passwords = PasswordList::from_file(file).map_err(|error| error.to_string())?;
     Ok(Some(passwords))
 }
 
@@ -103,12 +87,11 @@ fn parse_password(word: &str) -> Result<PasswordList, &'static str> {
     Ok(PasswordList::new(word.as_bytes()))
 }
 
-/// The passwords of a member's users and of its status page. Clones share them.
+/// The passwords of a member's users. Clones share them.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Passwords {
     default: Option<PasswordList>,
     admin: Option<PasswordList>,
-    page: Option<PasswordList>,
 }
 
 impl Passwords {
@@ -122,7 +105,6 @@ impl Passwords {
         for (accepted, option, permission) in [
             (&self.default, "--requirepass-file", of_default),
             (&self.admin, "--adminpass-file", Permission::Administer),
-            (&self.page, "--http-password-file", Permission::Read),
         ] {
             let Some(passwords) = accepted.clone() else {
                 continue;
@@ -141,11 +123,6 @@ impl Passwords {
         }
     }
 
-    /// Returns whether readers of the status page must authenticate.
-    pub(crate) const fn protect_page(&self) -> bool {
-        self.are_required() || self.page.is_some()
-    }
-
     /// Returns whether clients must authenticate.
     pub(crate) const fn are_required(&self) -> bool {
         self.default.is_some() || self.admin.is_some()
@@ -160,9 +137,9 @@ impl Passwords {
         }
     }
 
-    /// Returns whether `given` is a password of any user or of the status page.
+    /// Returns whether `given` is a password of any user.
     pub(crate) fn is_known(&self, given: &[u8]) -> bool {
-        [&self.default, &self.admin, &self.page]
+        [&self.default, &self.admin]
             .into_iter()
             .flatten()
             .any(|password| password.matches(given))
@@ -208,7 +185,6 @@ mod tests {
         Passwords {
             default: inline(default),
             admin: inline(admin),
-            page: None,
         }
     }
 
@@ -279,11 +255,12 @@ mod tests {
     }
 
     #[test]
-    fn read_password_file_ignores_bom_and_line_ending() {
-        let directory = std::env::temp_dir().join(format!("kv-passwords-{}", std::process::id()));
-        let saved = |bytes: &[u8]| {
-            quorate_tests::files::write_private(&directory, bytes);
-            read(&directory)
+    fn password_file_ignores_bom_and_line_ending() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("password");
+        let admits = |bytes: &[u8], given: &[u8]| {
+            quorate_tests::files::write_private(&path, bytes);
+            load(None, Some(&path)).map(|passwords| passwords.unwrap().matches(given))
         };
         for text in [
             "se same",
@@ -293,25 +270,20 @@ mod tests {
             "se same\n \t\n",
             "se same\naccept: b\n",
         ] {
-            assert_eq!(saved(text.as_bytes()).as_deref(), Ok("se same"), "{text:?}");
+            assert_eq!(admits(text.as_bytes(), b"se same"), Ok(true), "{text:?}");
         }
-        assert_eq!(saved(b" blanks \n").as_deref(), Ok(" blanks "));
-        assert_eq!(saved(b"\xff\xfes\0e\0").as_deref(), Ok("se"));
+        assert_eq!(admits(b"\xff\xfes\0e\0", b"se"), Ok(true));
         for (bytes, words) in [
             (&b"\r\n"[..], "it is empty"),
             (b"one\naccept: \n", "it is empty"),
             (b"one\ntwo", "more than one line"),
             (b"\xff\x80", "not text"),
         ] {
-            assert!(
-                saved(bytes).is_err_and(|message| message.contains(words)),
-                "{bytes:?}"
-            );
+            let refused = admits(bytes, b"");
+            assert!(refused.is_err_and(|it| it.contains(words)), "{bytes:?}");
         }
-        fs::remove_file(&directory).expect("the path exists");
-        assert!(
-            read(&directory)
-                .is_err_and(|message| message.contains("correct its path or its rights"))
-        );
+        fs::remove_file(&path).unwrap();
+        let missing = load(None, Some(&path));
+        assert!(missing.is_err_and(|it| it.contains("correct its path or its rights")));
     }
 }

@@ -1,4 +1,4 @@
-//! Formats a [`Command`] as the equivalent Redis command, for `kv replay` and `kv rehearse`.
+//! Formats a [`Command`] as the equivalent Redis command, for `log`, `replay` and `rehearse`.
 
 use std::fmt::{self, Debug, Formatter};
 

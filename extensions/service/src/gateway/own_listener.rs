@@ -42,7 +42,7 @@ pub(crate) struct PortSettings {
 #[derive(Debug)]
 pub struct OwnListener {
     flag: &'static str,
-    pub(crate) tcp: TcpListener,
+    tcp: TcpListener,
     settings: PortSettings,
     stopping: Stopping,
     drain_timeout: Duration,

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use quorate::client::Permission;
 use quorate::health::{Condition, ProblemKind};
+use quorate::internal::program_name;
 use quorate_net::internal::{Exposure, Port, is_loopback};
 use quorate_program::{Explanation, address};
 use tokio::net::lookup_host;
@@ -21,22 +22,22 @@ pub(crate) const CLIENTS_REMEDY: &str = "pass client.secret to --client-secret-f
 
 /// A port that a flag opens, before its address is resolved.
 #[derive(Clone, Debug)]
-pub struct PlannedPort {
+pub(crate) struct PlannedPort {
     /// The flag with the address.
-    pub flag: &'static str,
+    pub(crate) flag: &'static str,
     /// The address, which may be a port alone.
-    pub address: String,
+    pub(crate) address: String,
     /// What the port would give away to other machines.
-    pub exposure: Exposure,
+    pub(crate) exposure: Exposure,
     /// The step that protects the port.
-    pub remedy: &'static str,
+    pub(crate) remedy: &'static str,
     /// Whether the listener applies the rule too, and so logs and reports an exception.
-    pub reports_itself: bool,
+    pub(crate) reports_itself: bool,
 }
 
 impl PlannedPort {
     /// Adds the port to `setup`, and returns the address to listen on.
-    pub fn add_to(mut self, setup: &mut MemberSetup) -> String {
+    pub(crate) fn add_to(mut self, setup: &mut MemberSetup) -> String {
         self.address = setup.complete(self.flag, &self.address, self.exposure);
         let address = self.address.clone();
         setup.own_ports.push((self.flag, address.clone()));
@@ -44,7 +45,7 @@ impl PlannedPort {
         address
     }
 
-    async fn resolve(&self, program: &'static str) -> Port {
+    async fn resolve(&self) -> Port {
         // A name that does not resolve now may resolve to any address later.
         let found = lookup_host(&self.address).await;
         Port {
@@ -53,7 +54,7 @@ impl PlannedPort {
             is_local: found.is_ok_and(|mut found| found.all(is_loopback)),
             exposure: self.exposure,
             remedy: self.remedy.to_owned(),
-            program,
+            program: program_name(),
         }
     }
 }
@@ -145,16 +146,16 @@ impl MemberSetup {
         };
         let exposure = Exposure::open_if(self.is_member_port_open());
         ports.push((
-            Port::at(name, peer_address, exposure, MEMBERS_REMEDY).in_program(self.program),
+            Port::at(name, peer_address, exposure, MEMBERS_REMEDY),
             is_reported,
         ));
         let exposure = Exposure::open_if(self.is_gossip_open());
         ports.push((
-            Port::at("gossip", peer_address, exposure, MEMBERS_REMEDY).in_program(self.program),
+            Port::at("gossip", peer_address, exposure, MEMBERS_REMEDY),
             true,
         ));
         for planned in self.library_ports().iter().chain(&self.planned_ports) {
-            ports.push((planned.resolve(self.program).await, planned.reports_itself));
+            ports.push((planned.resolve().await, planned.reports_itself));
         }
         let rule = self.options.exposure.rule();
         rule.check(ports.iter().map(|(port, _)| port))?;

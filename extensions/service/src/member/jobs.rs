@@ -38,7 +38,7 @@ impl Stopping {
 /// The port of a server. It is bound before the log is read, so that a wrong address fails at once,
 /// and it refuses connections until the node runs.
 #[derive(Debug)]
-pub struct ServerPort {
+pub(crate) struct ServerPort {
     flag: &'static str,
     address: String,
     reserved: ReservedPort,
@@ -46,7 +46,7 @@ pub struct ServerPort {
 
 impl ServerPort {
     /// Binds `address`, which is the value of `flag`.
-    pub async fn reserve(flag: &'static str, address: &str) -> Result<Self, Explanation> {
+    pub(crate) async fn reserve(flag: &'static str, address: &str) -> Result<Self, Explanation> {
         let reserved = ReservedPort::bind(address).await;
         Ok(Self {
             flag,
@@ -56,7 +56,7 @@ impl ServerPort {
     }
 
     /// Starts to accept connections.
-    pub fn listen(self) -> Result<TcpListener, Explanation> {
+    pub(crate) fn listen(self) -> Result<TcpListener, Explanation> {
         let listener = self.reserved.listen();
         listener.map_err(|error| listen_error(self.flag, &self.address, &error))
     }
@@ -73,7 +73,7 @@ fn listen_error(flag: &str, address: &str, error: &io::Error) -> Explanation {
 
 /// The tasks and the servers of all members of a process. The failure of any ends the process.
 #[derive(Debug, Default)]
-pub struct Jobs {
+pub(crate) struct Jobs {
     running: JoinSet<Result<(), Explanation>>,
     stop: watch::Sender<bool>,
     handles: Vec<JobHandle>,
@@ -89,7 +89,7 @@ struct JobHandle {
 
 impl Jobs {
     /// Spawns the future that `start` returns. `name` is a noun phrase, such as "the task report".
-    pub fn task<T>(
+    pub(crate) fn task<T>(
         &mut self,
         name: &str,
         start: impl FnOnce(Stopping) -> Result<T, Explanation>,
@@ -127,7 +127,7 @@ impl Jobs {
 
     /// Spawns a [`task`](Self::task) that must run until the stop, because `/ready` vouches for its
     /// port.
-    pub fn server<T>(
+    pub(crate) fn server<T>(
         &mut self,
         name: &str,
         start: impl FnOnce(Stopping) -> Result<T, Explanation>,

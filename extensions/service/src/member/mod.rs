@@ -10,6 +10,7 @@ mod common_options;
 mod discovery;
 pub(crate) mod exposure;
 mod exposure_options;
+#[cfg(feature = "program")]
 pub(crate) mod jobs;
 mod options;
 mod page;

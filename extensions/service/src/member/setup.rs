@@ -43,8 +43,6 @@ pub struct MemberSetup {
     /// The flag and the address of each further port of the program, so that two flags with the
     /// same port get a clear error.
     pub own_ports: Vec<(&'static str, String)>,
-    /// The program whose command `credentials` the refusal of an unprotected port suggests.
-    pub program: &'static str,
     /// The further ports that must not serve other machines without a credential.
     pub(super) planned_ports: Vec<PlannedPort>,
     /// The value of `--client-listen` before it got a host.
@@ -71,7 +69,6 @@ impl MemberSetup {
             default_engine: DEFAULT_ENGINE,
             initial: None,
             own_ports: Vec::new(),
-            program: quorate::internal::program_name(),
             planned_ports: Vec::new(),
         };
         crate::credentials::refuse_shared_read_secret(&setup.access)?;

@@ -10,9 +10,10 @@ use quorate::machine::Failure;
 use quorate::{Node, StateMachine};
 use quorate_program::Explanation;
 
-use crate::gateway::own_listener::OwnListener;
+use crate::configs::Configs;
 use crate::member::MemberSetup;
 use crate::member::jobs::Stopping;
+use crate::service::servers::PlannedServer;
 
 /// The error of a service's own code. `?` converts any error to this type.
 pub type ServiceError = Box<dyn Error + Send + Sync>;
@@ -54,28 +55,19 @@ impl<S: StateMachine, F: fmt::Debug> fmt::Debug for Context<S, F> {
 /// A background task, or a subcommand, that is ready to run.
 pub(super) type Work = BoxFuture<'static, Result<(), ServiceError>>;
 
+type SetDefaults = dyn Fn(&ArgMatches, &mut Configs) -> Result<(), clap::Error>;
 type Prepare = dyn Fn(&ArgMatches, &mut MemberSetup) -> Result<(), ServiceError>;
 type OnNode<S, T> = dyn Fn(&Node<S>, &ArgMatches, Stopping) -> Result<T, ServiceError>;
-type ReadAddress = dyn Fn(&ArgMatches) -> Result<Option<String>, ServiceError>;
-type StartServer<S> =
-    dyn Fn(&Node<S>, &ArgMatches, Stopping, OwnListener) -> Result<Work, ServiceError>;
-
-/// A server that the service brings.
-pub(super) struct OwnServer<S: StateMachine> {
-    /// The flag with its address.
-    pub(super) flag: &'static str,
-    /// If the server checks no credential, how other machines get the same service with one.
-    pub(super) open_remedy: Option<&'static str>,
-    pub(super) address: Box<ReadAddress>,
-    pub(super) start: Box<StartServer<S>>,
-}
+type PlanServer<S> =
+    dyn Fn(&ArgMatches, &mut MemberSetup) -> Result<Option<PlannedServer<S>>, ServiceError>;
 
 /// The functions of a service. Each function parses the service's flags itself, so that their type
 /// is erased here.
 pub(super) struct Hooks<S: StateMachine> {
+    pub(super) defaults: Vec<Box<SetDefaults>>,
     pub(super) preparations: Vec<Box<Prepare>>,
     pub(super) routes: Vec<Box<OnNode<S, Router>>>,
-    pub(super) servers: Vec<OwnServer<S>>,
+    pub(super) servers: Vec<Box<PlanServer<S>>>,
     /// The background tasks, with their names.
     pub(super) tasks: Vec<(&'static str, Box<OnNode<S, Work>>)>,
 }
@@ -83,6 +75,7 @@ pub(super) struct Hooks<S: StateMachine> {
 impl<S: StateMachine> Default for Hooks<S> {
     fn default() -> Self {
         Self {
+            defaults: Vec::new(),
             preparations: Vec::new(),
             routes: Vec::new(),
             servers: Vec::new(),

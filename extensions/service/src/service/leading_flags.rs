@@ -27,6 +27,19 @@ pub(super) fn move_after_subcommand(root: &Command, words: &mut [OsString]) {
     }
 }
 
+/// Inserts the subcommand `name` if `words` have only flags for it, and returns whether it did.
+/// Call it after [`move_after_subcommand`].
+pub(super) fn imply_subcommand(name: &str, words: &mut Vec<OsString>) -> bool {
+    let is_missing = words.get(1).is_none_or(|word| {
+        let word = word.to_string_lossy();
+        word.starts_with("--") && !matches!(word.trim(), "--help" | "--version")
+    });
+    if is_missing {
+        words.insert(words.len().min(1), name.into());
+    }
+    is_missing
+}
+
 fn is_named(flag: &Arg, word: &str) -> bool {
     let mut long = flag
         .get_all_aliases()
@@ -61,6 +74,21 @@ mod tests {
         ] {
             let mut words: Vec<OsString> = line.split(' ').map(Into::into).collect();
             move_after_subcommand(&root, &mut words);
+            assert_eq!(words.join(" ".as_ref()), expected);
+        }
+    }
+
+    #[test]
+    fn subcommand_is_implied_only_by_its_flags_or_by_no_word() {
+        for (line, expected) in [
+            ("p", "p dev"),
+            ("p --data d", "p dev --data d"),
+            ("p --help", "p --help"),
+            ("p -V", "p -V"),
+            ("p stauts", "p stauts"),
+        ] {
+            let mut words: Vec<OsString> = line.split(' ').map(Into::into).collect();
+            assert_eq!(imply_subcommand("dev", &mut words), line != expected);
             assert_eq!(words.join(" ".as_ref()), expected);
         }
     }

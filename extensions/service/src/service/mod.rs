@@ -5,6 +5,7 @@ mod hooks;
 mod launcher;
 mod leading_flags;
 mod serve;
+mod servers;
 
 use std::env;
 use std::ffi::OsString;
@@ -13,6 +14,7 @@ use std::io::{ErrorKind, Write, stdout};
 use std::marker::PhantomData;
 use std::path::Path;
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use axum::Router;
@@ -21,19 +23,23 @@ use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
 use quorate::engine::{Engine, EngineName};
 use quorate::internal::set_program_name;
 use quorate::outbox::{Delivery, Outbox};
-use quorate_program::{Explanation, life_cycle, report_error, signals};
+use quorate_program::{Explanation, Logging, life_cycle, report_error, signals};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
+use tracing::Level;
 
 use self::dev::DevOptions;
 pub use self::hooks::{Context, ServiceError};
-use self::hooks::{Hooks, OwnServer, Work, explain};
+use self::hooks::{Hooks, Work, explain};
 use self::launcher::Launcher;
 use self::serve::ServeOptions;
+pub use self::servers::ServerPorts;
+use self::servers::{PlannedServer, Server, start_with};
 use crate::configs::Configs;
 use crate::engine::{DEFAULT_ENGINE, describe_engine_flag};
 use crate::gateway::own_listener::OwnListener;
 use crate::member::MemberSetup;
+use crate::member::exposure::CLIENTS_REMEDY;
 use crate::members::Members;
 use crate::servable::Servable;
 use crate::state::State;
@@ -84,8 +90,14 @@ struct Definition<S: Servable> {
     name: String,
     /// The default of `--cluster`.
     cluster: String,
+    /// The prefix of the environment variables.
+    prefix: String,
     /// The program without its subcommands.
     root: Command,
+    /// The service's changes to the complete definition of the command line.
+    edits: Vec<fn(Command) -> Command>,
+    is_dev_default: bool,
+    is_single_threaded: bool,
     state: StateSource<S>,
     engine: EngineName,
     configs: Configs,
@@ -126,7 +138,11 @@ impl<S: Servable> Service<S> {
         let definition = Definition {
             name: name.to_owned(),
             cluster: name.to_owned(),
+            prefix: name.to_owned(),
             root,
+            edits: Vec::new(),
+            is_dev_default: false,
+            is_single_threaded: false,
             state,
             engine: DEFAULT_ENGINE,
             configs,
@@ -197,6 +213,36 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         self
     }
 
+    /// Sets the prefix of the environment variables: `kv` gives names such as `KV_DATA`. It is the
+    /// program's name by default.
+    pub fn variable_prefix(mut self, prefix: &str) -> Self {
+        prefix.clone_into(&mut self.definition.prefix);
+        self
+    }
+
+    /// Runs `dev` if the command line has no subcommand. That run logs only warnings, unless
+    /// `RUST_LOG` is set, so that a new user sees the instructions.
+    pub const fn dev_by_default(mut self) -> Self {
+        self.definition.is_dev_default = true;
+        self
+    }
+
+    /// Lets `edit` change the complete definition of the command line, for example a help text or
+    /// the default of a built-in flag. A port whose flag loses its default is closed unless the
+    /// operator opens it. The ID of a built-in flag is its name with underscores.
+    pub fn command_line(mut self, edit: fn(Command) -> Command) -> Self {
+        self.definition.edits.push(edit);
+        self
+    }
+
+    /// Runs each member, with its servers and its tasks, on a runtime with a single thread. No
+    /// thread is then woken between a client and the node, which is faster for short requests.
+    /// Your tasks and servers must not block that thread.
+    pub const fn single_threaded(mut self) -> Self {
+        self.definition.is_single_threaded = true;
+        self
+    }
+
     /// Sets the engine of a new cluster if the operator names none: `Raft`, `MultiPaxos`, `Paxos` or
     /// [`engine_by_feature!()`](quorate::engine_by_feature). The engine needs its feature of this
     /// crate. Without this call, the engine is Raft, whichever features are enabled.
@@ -208,6 +254,15 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     /// Changes the defaults of the library's options. The operator's settings take precedence.
     pub fn defaults(mut self, change: impl FnOnce(&mut Configs)) -> Self {
         change(&mut self.definition.configs);
+        self
+    }
+
+    /// Changes the [`defaults`](Self::defaults) according to the service's own flags.
+    pub fn defaults_from_flags(mut self, change: impl Fn(F, &mut Configs) + 'static) -> Self {
+        let defaults = &mut self.definition.hooks.defaults;
+        defaults.push(Box::new(move |matches, configs| {
+            F::from_arg_matches(matches).map(|flags| change(flags, configs))
+        }));
         self
     }
 
@@ -256,7 +311,17 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     where
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
     {
-        self.add_server(flag, None, address, serve)
+        let serve = Rc::new(serve);
+        self.add_server(move |flags, _| {
+            let serve = serve.clone();
+            Ok(address(flags).map(|address| PlannedServer {
+                name: format!("the server of {flag}"),
+                ports: ServerPorts::new(flag, address, CLIENTS_REMEDY),
+                server: Server::Authorizing(start_with(move |context, listener| {
+                    serve(context, listener)
+                })),
+            }))
+        })
     }
 
     /// Runs a [`server`](Self::server) that has no TLS and checks no credential. The member starts
@@ -272,29 +337,55 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     where
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
     {
-        let serve = move |context, listener: OwnListener| serve(context, listener.tcp);
-        self.add_server(flag, Some(remedy), address, serve)
+        let serve = Rc::new(serve);
+        self.add_server(move |flags, _| {
+            let serve = serve.clone();
+            Ok(address(flags).map(|address| PlannedServer {
+                name: format!("the server of {flag}"),
+                ports: ServerPorts::new(flag, address, remedy),
+                server: Server::Independent(start_with(move |context, (listener, _)| {
+                    serve(context, listener)
+                })),
+            }))
+        })
     }
 
-    fn add_server<T>(
-        mut self,
-        flag: &'static str,
-        open_remedy: Option<&'static str>,
-        address: impl Fn(F) -> Option<String> + 'static,
-        serve: impl Fn(Context<S, F>, OwnListener) -> T + 'static,
+    /// Runs a [`server`](Self::server) whose protocol has its own passwords. `name` is a noun phrase
+    /// for messages, such as "the Redis server".
+    ///
+    /// `prepare` is like the function of [`before_start`](Self::before_start). It returns the ports,
+    /// and the function that gets their listeners: without TLS, and for TLS. Other machines are
+    /// served only with a password, and without TLS only with `--plaintext-passwords`. **The server
+    /// itself must check the password,** and run the handshake of
+    /// [`client_tls`](crate::Credentials::client_tls).
+    pub fn password_server<P, T>(
+        self,
+        name: &'static str,
+        prepare: impl Fn(F, &mut MemberSetup) -> Result<(ServerPorts, P), ServiceError> + 'static,
     ) -> Self
     where
+        P: FnOnce(Context<S, F>, TcpListener, Option<TcpListener>) -> T + 'static,
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
     {
-        self.definition.hooks.servers.push(OwnServer {
-            flag,
-            open_remedy,
-            address: Box::new(move |matches| Ok(address(F::from_arg_matches(matches)?))),
-            start: Box::new(move |node, matches, stopping, listener| {
-                let context = Context::new(node, matches, stopping)?;
-                Ok(Box::pin(serve(context, listener)))
-            }),
-        });
+        self.add_server(move |flags, setup| {
+            let (ports, serve) = prepare(flags, setup)?;
+            let serve = move |context, (plain, encrypted)| serve(context, plain, encrypted);
+            Ok(Some(PlannedServer {
+                name: name.to_owned(),
+                ports,
+                server: Server::Independent(start_with(serve)),
+            }))
+        })
+    }
+
+    fn add_server(
+        mut self,
+        plan: impl Fn(F, &mut MemberSetup) -> Result<Option<PlannedServer<S>>, ServiceError> + 'static,
+    ) -> Self {
+        let servers = &mut self.definition.hooks.servers;
+        servers.push(Box::new(move |matches, setup| {
+            plan(F::from_arg_matches(matches)?, setup)
+        }));
         self
     }
 
@@ -400,7 +491,7 @@ impl<S: Servable> Definition<S> {
                 .mut_arg("cluster", cluster)
                 .mut_arg("engine", engine)
         });
-        let running = [settings::configurable(serve, name), dev, config];
+        let running = [settings::configurable(serve, &self.prefix), dev, config];
         let adapt = |command: Command| match command.get_name() {
             // Certificates name the cluster that `serve` runs.
             "credentials" => command.mut_arg("cluster", cluster),
@@ -408,7 +499,7 @@ impl<S: Servable> Definition<S> {
             _ => command,
         };
         let operating = commands::subcommands(name, is_on_disk).into_iter();
-        self.root
+        let root = self.root
             .clone()
             .subcommands(running.into_iter().filter(is_kept))
             .subcommands(own)
@@ -418,7 +509,8 @@ impl<S: Servable> Definition<S> {
             .max_term_width(100)
             .after_help(format!(
                 "Examples:\n  {name} dev\n  {name} status\n  {name} call JSON\n  {name} serve --help"
-            ))
+            ));
+        self.edits.iter().fold(root, |root, edit| edit(root))
     }
 
     fn has_subcommand(&self, name: &str) -> bool {
@@ -438,7 +530,8 @@ impl<S: Servable> Definition<S> {
         set_program_name(&self.name);
         let root = quorate_cli::internal::with_command_headings(self.command(add_flags));
         leading_flags::move_after_subcommand(&root, &mut words);
-        let matches = match settings::parse(root.clone(), &self.name, words) {
+        let is_implied = self.is_dev_default && leading_flags::imply_subcommand("dev", &mut words);
+        let matches = match settings::parse(root.clone(), &self.prefix, words) {
             Ok(matches) => matches,
             Err(error) => return usage(&error),
         };
@@ -450,17 +543,17 @@ impl<S: Servable> Definition<S> {
             .extract_if(.., |(own, _)| own.get_name() == name)
             .next();
         let outcome = match (own, name) {
-            (Some((_, start)), _) => block_on(async {
+            (Some((_, start)), _) => block_on(Builder::new_multi_thread(), async {
                 let work = start(matches).map_err(Explanation::new)?;
                 work.await.map_err(explain)
             }),
             (None, "serve") => self.serve(&root, matches),
             (None, "dev") => {
                 let serve = root.find_subcommand("serve").cloned().unwrap_or_default();
-                if let Err(error) = settings::refuse_unread(&serve, &self.name, matches) {
+                if let Err(error) = settings::refuse_unread(&serve, &self.prefix, matches) {
                     return usage(&error);
                 }
-                self.dev(&serve, matches)
+                self.dev(&serve, matches, is_implied)
             }
             (None, "config") => print_template(&root),
             (None, _) => return commands::run(&self.name, &self.state, root, name, matches),
@@ -478,11 +571,10 @@ impl<S: Servable> Definition<S> {
         let options = ServeOptions::from_arg_matches(matches).map_err(Explanation::new)?;
         options.log.init();
         let command = root.find_subcommand("serve");
-        for warning in command.map_or_default(|it| settings::warnings(it, &self.name)) {
+        for warning in command.map_or_default(|it| settings::warnings(it, &self.prefix)) {
             tracing::warn!("{warning}");
         }
-        let mut configs = self.configs.clone();
-        configs.read(matches);
+        let configs = self.read_configs(self.configs.clone(), matches)?;
         self.run_members(matches, async |launcher, members| {
             Box::pin(serve::start(
                 options,
@@ -495,17 +587,37 @@ impl<S: Servable> Definition<S> {
         })
     }
 
-    fn dev(&self, serve: &Command, matches: &ArgMatches) -> Result<(), Explanation> {
+    /// Runs `dev`. `is_implied` says that the command line has not named it.
+    fn dev(
+        &self,
+        serve: &Command,
+        matches: &ArgMatches,
+        is_implied: bool,
+    ) -> Result<(), Explanation> {
         let options = DevOptions::from_arg_matches(matches).map_err(Explanation::new)?;
-        options.log.init();
-        for warning in settings::warnings(serve, &self.name) {
+        let is_quiet = is_implied && env::var_os("RUST_LOG").is_none();
+        let logging = Logging::new(options.log.log_format);
+        logging.level(is_quiet.then_some(Level::WARN)).init();
+        for warning in settings::warnings(serve, &self.prefix) {
             tracing::warn!("{warning}");
         }
-        let mut configs = self.dev_configs();
-        configs.read(matches);
+        let configs = self.read_configs(self.dev_configs(), matches)?;
         self.run_members(matches, async |launcher, members| {
             dev::start(&options, &configs, self.engine, launcher, members).await
         })
+    }
+
+    /// Applies to `configs` the service's flags, and then the flags of the library's options.
+    fn read_configs(
+        &self,
+        mut configs: Configs,
+        matches: &ArgMatches,
+    ) -> Result<Configs, Explanation> {
+        for change in &self.hooks.defaults {
+            change(matches, &mut configs).map_err(Explanation::new)?;
+        }
+        configs.read(matches);
+        Ok(configs)
     }
 
     /// Runs the members that `start` starts, until the process stops.
@@ -521,7 +633,15 @@ impl<S: Servable> Definition<S> {
             matches,
         };
         let members = Members::new(self.state.state(matches)?);
-        block_on(members.run(async |members| start(&launcher, members).await))
+        let (members, runtime) = if self.is_single_threaded {
+            (members.on_own_threads(), Builder::new_current_thread())
+        } else {
+            (members, Builder::new_multi_thread())
+        };
+        block_on(
+            runtime,
+            members.run(async |members| start(&launcher, members).await),
+        )
     }
 }
 
@@ -545,8 +665,11 @@ fn print_template(root: &Command) -> Result<(), Explanation> {
     }
 }
 
-/// Runs `work` on a new runtime.
-fn block_on(work: impl Future<Output = Result<(), Explanation>>) -> Result<(), Explanation> {
+/// Runs `work` on a new `runtime`.
+fn block_on(
+    runtime: Builder,
+    work: impl Future<Output = Result<(), Explanation>>,
+) -> Result<(), Explanation> {
     life_cycle::raise_descriptor_limit();
-    life_cycle::block_on(Builder::new_multi_thread(), work)
+    life_cycle::block_on(runtime, work)
 }

@@ -14,7 +14,8 @@ use crate::credentials::Reloader;
 use crate::member::{BoundMember, MemberOptions, MemberSetup};
 use crate::members::Members;
 use crate::servable::Servable;
-use crate::service::launcher::{Launcher, PlannedServer};
+use crate::service::launcher::Launcher;
+use crate::service::servers::PlannedServer;
 
 const PASSWORD_FLAG: &str = "--http-password-file";
 
@@ -36,13 +37,43 @@ pub(super) struct ServeOptions {
         help_heading = "Cluster"
     )]
     initial: Option<PathBuf>,
-    /// A file with the password for the status page and /metrics. SIGHUP reloads the file.
-    #[arg(long, value_name = "FILE", help_heading = "Status page and metrics")]
-    http_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    page_password: PagePasswordOption,
     #[command(flatten)]
     authorities: ClientAuthorities,
     #[command(flatten, next_help_heading = "Logging")]
     pub(super) log: LogOptions,
+}
+
+/// The flag with the password of the status page.
+#[derive(Debug, Args)]
+pub(super) struct PagePasswordOption {
+    /// A file with the password for the status page and /metrics. SIGHUP reloads the file.
+    #[arg(long, value_name = "FILE", help_heading = "Status page and metrics")]
+    http_password_file: Option<PathBuf>,
+}
+
+impl PagePasswordOption {
+    /// Reads the file into `configs`, and adds it to `reloader`.
+    pub(super) fn load(
+        &self,
+        configs: &mut Configs,
+        reloader: &Reloader,
+    ) -> Result<(), Explanation> {
+        configs.status_page.password_option = Some(PASSWORD_FLAG.to_owned());
+        if let Some(path) = &self.http_password_file {
+            let password = PagePassword::from_file(path).map_err(Explanation::new)?;
+            configs.status_page.password = Some(password.clone());
+            if let Some(fingerprints) = quorate_status_page::internal::fingerprints(&password) {
+                reloader.rank(Permission::Read, fingerprints);
+            }
+            reloader.add(PASSWORD_FLAG, move || {
+                password.reload().map_err(|error| error.to_string())?;
+                Ok(format!("{PASSWORD_FLAG} was read again"))
+            });
+        }
+        Ok(())
+    }
 }
 
 /// The flags that grant permissions to clients' certificates.
@@ -117,18 +148,7 @@ fn load(
         return Err(Explanation::new(cause).with_remedy("leave it out"));
     }
     let reloader = Reloader::default();
-    configs.status_page.password_option = Some(PASSWORD_FLAG.to_owned());
-    if let Some(path) = &options.http_password_file {
-        let password = PagePassword::from_file(path).map_err(Explanation::new)?;
-        configs.status_page.password = Some(password.clone());
-        if let Some(fingerprints) = quorate_status_page::internal::fingerprints(&password) {
-            reloader.rank(Permission::Read, fingerprints);
-        }
-        reloader.add(PASSWORD_FLAG, move || {
-            password.reload().map_err(|error| error.to_string())?;
-            Ok(format!("{PASSWORD_FLAG} was read again"))
-        });
-    }
+    options.page_password.load(&mut configs, &reloader)?;
     let mut member = options.member;
     member.credentials.client_authorities = options.authorities.by_permission();
     let mut setup = MemberSetup::load(member, configs, reloader)?;
@@ -158,13 +178,13 @@ pub(super) async fn start<S: Servable>(
         tracing::info!("looking for cluster {} at {seeds}", options.common.cluster);
         systemd::notify_ready();
     }
-    let node = launcher.start(members, member, &servers).await?;
+    let node = launcher.start(members, member, servers).await?;
     announce(launcher.program, &node, &options, &ports);
     Ok(())
 }
 
 /// Lists the addresses that the member listens on.
-fn ports<S: Servable>(member: &BoundMember, servers: &[PlannedServer<'_, S>]) -> String {
+fn ports<S: Servable>(member: &BoundMember, servers: &[PlannedServer<S>]) -> String {
     let options = &member.setup.options;
     let peers = member.peer_address().to_string();
     let ports = [
@@ -176,8 +196,11 @@ fn ports<S: Servable>(member: &BoundMember, servers: &[PlannedServer<'_, S>]) ->
     let open = ports
         .into_iter()
         .filter_map(|(user, address)| Some(format!("{user} on {}", address?)));
-    let servers = servers.iter();
-    let servers = servers.map(|server| format!("{} on {}", server.name(), server.address));
+    let servers = servers.iter().map(|PlannedServer { name, ports, .. }| {
+        let tls = ports.tls.as_ref();
+        let tls = tls.map_or_default(|(_, address)| format!(" and with TLS on {address}"));
+        format!("{name} on {}{tls}", ports.address)
+    });
     open.chain(servers).collect::<Vec<_>>().join(", ")
 }
 
