@@ -134,7 +134,7 @@ def open_rolled_back(kv, directory, count):
 
 
 def members(kv, commands):
-    """The flags of `kv serve`, `kv admin` and `kv client`, and each command."""
+    """The flags of `kv serve` and `kv client`, and each command."""
     with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
         credentials, secret = CERTIFICATES, Path(folder) / "secret"
         secret.write_text("known to all members of this check\n")
@@ -156,7 +156,7 @@ def members(kv, commands):
         at = cluster.peer[4]
         for errand in (["add", 4, at], ["promote", 4], ["address", 4, at], ["transfer", 4], ["transfer"], ["snapshot"], ["status"]):
             cluster.admin(3, *errand)
-        same(["kv", "admin", "members"], 4, cluster.admin(3, "members").count("node "))
+        same(["ADMIN", "MEMBERS"], 4, cluster.admin(3, "members").count("node "))
         client = ["client", "--servers", cluster.servers(), "--cluster", "released", "--deadline", 30]
         same(["kv", "client", "INCR"], "1\n", output_of(kv, *client, "INCR", "visits"))
         same(["kv", "client"], "2\n2\n(nil)\n", output_of(kv, *client, lines="INCR visits\nGET visits\nGET none\n"))
@@ -165,7 +165,7 @@ def members(kv, commands):
 
 
 def by_itself(kv):
-    """The flags of `kv` without a subcommand, and of `kv unsafely-recover`."""
+    """The flags of `kv` without a subcommand, and of `kv recover`."""
     with tempfile.TemporaryDirectory(prefix="released-") as folder, Processes() as processes:
         data, port = Path(folder) / "data", free_ports(6)[0]
         three = processes.start(kv, "--data", data, "--port", port, "--client-port", port + 3, "--cluster", "old",
@@ -176,13 +176,13 @@ def by_itself(kv):
         same(["kv", "client", "INCR"], "1\n", output_of(kv, "client", "--servers", servers, "--cluster", "old", "INCR", "visits"))
         same(["kv ended well"], 0, processes.stop(three))
 
-        survivor = ["unsafely-recover", "--id", 2, "--data", data / "node-2", "--cluster", "old"]
+        survivor = ["recover", data / "node-2", "--cluster", "old"]
         store = re.search(r"\b[0-9a-f]{32}\b", output_of(kv, *survivor))
         if store is None:
-            raise RuntimeError("kv unsafely-recover does not name the disk any more")
+            raise RuntimeError("kv recover does not name the disk any more")
         cluster = Cluster(processes, kv, folder, ["--cluster", "new"], ids=(1,))
         output_of(kv, *survivor, "--new-cluster", "new", "--into", Path(folder) / "node-1", "--accept-loss-of", store[0],
-            "--initial-member", 1, "--initial-members", 1)
+            "--id", 1, "--initial-members", 1)
         cluster.start(1)
         same(["GET", "saved"], "yes", cluster.connect(1).patiently("GET", "saved"))
 

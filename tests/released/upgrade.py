@@ -121,7 +121,7 @@ class Load:
 
 
 def expect_one_cluster_id(cluster):
-    """Waits until `kv admin status` shows the same cluster ID on all running members."""
+    """Waits until `ADMIN STATUS` shows the same cluster ID on all running members."""
 
     def compare():
         found = {id: re.search(r"cluster ID ([0-9a-f]{32})\b", cluster.admin(id, "status")) for id in cluster.members}

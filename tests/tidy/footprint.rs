@@ -21,7 +21,7 @@ const UNUSED: [(&str, &[&str]); 11] = [
     ("http-service", UNUSED_BY_SERVICE),
     ("reminders", UNUSED_BY_SERVICE),
     ("replicated-sqlite", UNUSED_BY_SERVICE),
-    ("quorate-kv", UNUSED_BY_SERVER),
+    ("quorate-kv", UNUSED_BY_SERVICE),
     ("quorate-etcd", UNUSED_BY_SERVER),
     ("disk-state", UNUSED_BY_SERVER),
     ("own-port", UNUSED_BY_SERVER),

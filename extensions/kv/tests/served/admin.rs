@@ -1,10 +1,12 @@
-//! The commands of `kv admin`. `tests/nemesis` changes the members under load.
+//! The command ADMIN. `tests/nemesis` changes the members under load.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-use quorate_tests::process::Process;
 use quorate_tests::wait::eventually_blocking;
 
+use crate::differential::encode;
 use crate::processes::{KvCluster, MEMBERS};
 use crate::selected;
 
@@ -117,21 +119,19 @@ fn remove_voter_needed_for_quorum_requires_force() {
     cluster.kill(killed);
     let id = needed.to_string();
     let refused = cluster.admin(leader, &["remove", &id]).unwrap_err();
-    let remedy = format!("ADMIN REMOVE {id} FORCE, or quorate-kv admin remove {id} --force");
+    let remedy = format!("ADMIN REMOVE {id} FORCE");
     assert!(
         refused.contains(&format!("node {killed} does not answer")) && refused.contains(&remedy),
         "{refused}"
     );
     let listed = cluster.admin(leader, &["members"]).unwrap();
     assert!(listed.contains(&format!("node {id}: voter")), "{listed}");
-    let forced = Process::start(
-        cluster
-            .admin_client(leader)
-            .args(["remove", &id, "--force"]),
-    );
+    let mut forcing = TcpStream::connect(cluster.address(leader, "redis")).unwrap();
+    forcing
+        .write_all(&encode(&["ADMIN", "REMOVE", &id, "FORCE"]))
+        .unwrap();
     // Nothing commits until the killed member is back.
     cluster.start_member(killed);
-    forced.wait();
     eventually_blocking("the member to be gone", || {
         cluster
             .admin(leader, &["members"])
@@ -176,16 +176,7 @@ fn admin_snapshot_snapshots_only_contacted_member() {
 fn admin_invalid_request_error_names_remedy() {
     let cluster = KvCluster::start();
     let refused = |words: &[&str]| cluster.admin(1, words).unwrap_err();
-    assert!(refused(&["add", "4", "nowhere"]).contains("it has no port; write nowhere:PORT"));
-    let unreachable = crate::processes::kv()
-        .args(["admin", "--endpoint", "127.0.0.1:1", "members"])
-        .output()
-        .unwrap();
-    let output = String::from_utf8_lossy(&unreachable.stderr).into_owned();
-    assert!(
-        output.contains("give the client address of a running member with --endpoint"),
-        "{output}"
-    );
+    assert!(refused(&["add", "4", "nowhere"]).contains("nowhere is no address; write where"));
     let usage = cluster
         .query::<String>(1, &["ADMIN", "NONSENSE"])
         .unwrap_err()

@@ -1,10 +1,8 @@
-//! A backup through the client port, and its restore by `kv restore` and by `quorate restore`.
+//! A backup through the client port, and its restore by `quorate-kv` and by `quorate`.
 
 use std::fs;
 use std::process::Command;
 
-use quorate::admin::AdminClient;
-use quorate::client::Secret;
 use quorate_tests::process::output_of;
 use quorate_tests::programs;
 use quorate_tests::wait::eventually_blocking;
@@ -24,21 +22,16 @@ fn restore_after_cluster_loss_bootstraps_new_cluster() {
         &secret,
     ]);
     cluster.set(1, "k", "v");
-    let back_up = async {
-        let secret = Secret::from_file(&secret).expect("the secret is valid");
-        let member = cluster.address(2, "client");
-        let mut file = tokio::fs::File::create(&backup)
-            .await
-            .expect("a file can be written");
-        AdminClient::remote("kv", [member], Some(secret))
-            .backup(&mut file)
-            .await
-            .expect("a healthy cluster");
-        file.sync_all().await.expect("the sync succeeds");
-    };
-    tokio::runtime::Runtime::new()
-        .expect("a runtime")
-        .block_on(back_up);
+    let endpoint = cluster.address(2, "client");
+    output_of(kv().args([
+        "--endpoint",
+        &endpoint,
+        "--secret-file",
+        &secret,
+        "backup",
+        &backup,
+    ]))
+    .unwrap();
 
     cluster.kill_all();
     for id in MEMBERS {
@@ -66,7 +59,7 @@ fn restore_after_cluster_loss_bootstraps_new_cluster() {
                 .arg(cluster.data(id)),
         );
         let expected = if id == 1 {
-            "keys: 1.\nOn the machine of node 2: quorate-kv restore "
+            "On the machine of node 2: quorate-kv restore "
         } else {
             "the cluster name kv-2"
         };

@@ -25,7 +25,7 @@ fn member_with_full_or_closed_output_keeps_serving() {
     let mut cluster = KvCluster::start();
     cluster.kill(3);
     for [output, errors] in [[full(), full()], [closed_pipe(), closed_pipe()]] {
-        // The member writes to both streams: its startup line, and a warning about this limit.
+        // The member logs its start, and a warning about this limit.
         let mut command = cluster.command(3);
         command
             .args(["--value-bytes-max", "60MB"])

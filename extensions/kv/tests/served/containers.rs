@@ -8,7 +8,7 @@ use quorate_tests::process::output_of;
 use quorate_tests::process_cluster::ProcessCluster;
 use quorate_tests::wait::eventually_blocking;
 
-use crate::processes::{KV, command, connect, engine_option};
+use crate::processes::{KV, STARTED, command, connect, engine_option};
 
 fn launch(process: &mut ProcessCluster) {
     let serve = "serve --id 1 --data {data} --peer 1={host}:{peer} --listen {host}:{redis} \
@@ -26,7 +26,7 @@ fn probe(process: &ProcessCluster, path: &str) -> Option<u16> {
 fn member_that_reads_its_log_is_alive_but_not_ready_and_obeys_sigterm() {
     let mut process = ProcessCluster::default();
     launch(&mut process);
-    process.process(1).wait_for_output("serves on");
+    process.process(1).wait_for_log(STARTED);
     process.terminate(1);
     // A read of a pipe never returns.
     fs::remove_file(process.data(1).join("IDENTITY")).unwrap();

@@ -98,7 +98,7 @@ fn peer_with_wrong_or_no_secret_is_rejected() {
 /// Asserts that member 3 fails to start, with a single error that contains all of `words`.
 fn assert_start_fails(command: &mut Command, words: &[&str]) {
     let output = output_of(command).expect_err("the member fails to start");
-    assert!(output.starts_with("quorate-kv: node 3: "), "{output}");
+    assert!(output.starts_with("quorate-kv: "), "{output}");
     let causes = output
         .lines()
         .filter(|line| !line.starts_with("quorate-kv: remedy: "));
@@ -116,7 +116,7 @@ fn assert_usage_error(command: &mut Command, missing: &[&str]) {
     for missing in missing {
         assert!(output.contains(missing), "{output:?} lacks {missing:?}");
     }
-    assert!(output.contains("Usage: quorate-kv node"), "{output}");
+    assert!(output.contains("Usage: quorate-kv serve"), "{output}");
 }
 
 #[test]
@@ -135,7 +135,9 @@ fn tls_options_incomplete_give_usage_error() {
         // Without any of these ports, the certificate would be unused.
         (
             &["--client-tls-cert", "a", "--client-tls-key", "b"],
-            &["<--tls-listen <ADDR>|--client-listen <ADDR>|--https <ADDR>>"],
+            &[
+                "<--tls-listen <ADDR>|--client-listen <ADDR>|--gateway-listen <ADDR>|--https <ADDR>>",
+            ],
         ),
     ] {
         assert_usage_error(&mut with_credentials(&cluster, 3, given), missing);

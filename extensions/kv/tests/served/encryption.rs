@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::files::Files;
-use crate::processes::{KvCluster, assert_refused, kv};
+use crate::processes::{KvCluster, assert_refused, command, connect};
 use quorate_tests::ports::free_ports;
 use quorate_tests::process::{is_installed, output_of, run_with_input};
 use quorate_tests::wait::eventually_blocking;
@@ -41,25 +41,8 @@ fn redis_clients_connect_with_tls() {
             .env("REDISCLI_AUTH", "sesame");
         String::from_utf8(run_with_input(&mut client, text).stdout).expect("the output is UTF-8")
     };
-    let status = |options: &[&str]| {
-        output_of(
-            kv().args(["admin", "--endpoint", &address])
-                .args(options)
-                .arg("status")
-                .env("REDISCLI_AUTH", "sesame"),
-        )
-    };
-    let output = status(&["--tls-ca", &directory.path("ca.pem")]);
-    assert!(
-        output
-            .as_ref()
-            .is_ok_and(|output| output.contains("node 1 ")),
-        "{output:?}"
-    );
-    assert!(
-        status(&[]).is_err(),
-        "the TLS port rejects plaintext clients"
-    );
+    let refused = connect(&address).and_then(|mut it| command(&["AUTH", "sesame"]).exec(&mut it));
+    assert!(refused.is_err(), "the TLS port rejects plaintext clients");
 
     fs::copy(directory.path("ca.pem"), directory.path("first-ca.pem"))
         .expect("a file can be copied");

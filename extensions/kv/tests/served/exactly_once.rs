@@ -38,7 +38,7 @@ fn client_single_command_prints_reply_or_error() {
     let error_of = |words: &[&str]| query(words).expect_err("the input is rejected");
     assert!(error_of(&["INCR", "greeting"]).contains("ERR value is not an integer"));
     assert!(error_of(&["DANCE"]).contains("unknown command 'DANCE'"));
-    assert!(error_of(&["ADMIN", "MEMBERS"]).contains("use redis-cli, or `quorate-kv admin`"));
+    assert!(error_of(&["ADMIN", "MEMBERS"]).contains("use redis-cli"));
     let other_cluster = ["--cluster", "other", "--deadline", "1", "GET", "n"];
     assert_refused(
         cluster.session_client().args(other_cluster),

@@ -13,6 +13,8 @@ mod console;
 mod containers;
 mod crashes;
 mod credentials;
+#[cfg(target_os = "linux")]
+mod default_ports;
 mod differential;
 mod discovery;
 mod disk_health;

@@ -7,7 +7,7 @@ use quorate::engine::Engine;
 use quorate_tests::process::Process;
 use quorate_tests::process_cluster::ProcessCluster;
 
-use crate::processes::KV;
+use crate::processes::{KV, STARTED};
 
 /// Returns the command that starts a single-member cluster with `engine`.
 fn single_member(engine: &str, cluster: &ProcessCluster) -> Command {
@@ -17,7 +17,7 @@ fn single_member(engine: &str, cluster: &ProcessCluster) -> Command {
 
 fn engine_option_selects_engine<E: Engine>() {
     let cluster = ProcessCluster::default();
-    let output = Process::start(&mut single_member(E::NAME.0, &cluster)).first_line();
+    let output = Process::start(&mut single_member(E::NAME.0, &cluster)).wait_for_log(STARTED);
     assert!(
         output.contains(&format!("(engine {}, ", E::NAME)),
         "{output}"

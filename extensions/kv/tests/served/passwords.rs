@@ -49,34 +49,6 @@ fn passwords_and_secrets_grant_only_their_permissions() {
     );
     assert!(members("admin:open%20sesame@").is_ok_and(|members| members.contains("node 3: voter")));
 
-    let admin = |variable: &str, file: &[&str]| {
-        output_of(
-            cluster
-                .admin_client(2)
-                .args(file)
-                .arg("members")
-                .env("REDISCLI_AUTH", variable),
-        )
-    };
-    for wrong in ["", "sesame"] {
-        let output = admin(wrong, &[]).expect_err("the request is denied");
-        assert!(
-            output.contains("NOAUTH") && output.contains("--password-file"),
-            "{output}"
-        );
-    }
-    for right in [
-        admin("open sesame", &[]),
-        admin("sesame", &["--password-file", &password]),
-    ] {
-        assert!(
-            right
-                .as_ref()
-                .is_ok_and(|members| members.contains("node 3: voter")),
-            "{right:?}"
-        );
-    }
-
     let get = |secret: &str| {
         output_of(
             cluster

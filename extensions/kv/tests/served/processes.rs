@@ -48,6 +48,8 @@ pub(crate) fn create_log(data: &Path, cluster: &str, id: u64) {
     log.attach(&identity).unwrap();
 }
 
+/// A part of the line that a member logs once it serves clients.
+pub(crate) const STARTED: &str = " serves members on ";
 /// The IDs of the initial members.
 pub(crate) const MEMBERS: [u64; 3] = [1, 2, 3];
 /// Timeout of sockets. Generous, because the machine may be busy.
@@ -127,10 +129,10 @@ impl KvCluster {
     }
 
     pub(crate) fn start_as(&mut self, id: u64, mut command: Command) {
-        let line = self.launch(id, &mut command).first_line();
+        let line = self.launch(id, &mut command).wait_for_log(STARTED);
         assert!(
-            line.starts_with(&format!("node {id} of cluster kv")),
-            "node {id} printed {line:?}"
+            line.contains(&format!("node {id} of cluster kv")),
+            "node {id} logged {line:?}"
         );
     }
 
@@ -182,16 +184,10 @@ impl KvCluster {
         command
     }
 
-    /// Runs `kv admin` against a member. Returns its output or its error.
+    /// Sends the command ADMIN to a member. Returns its reply, or its error with the code.
     pub(crate) fn admin(&self, via: u64, words: &[&str]) -> Result<String, String> {
-        output_of(self.admin_client(via).args(words))
-    }
-
-    /// Returns the `kv admin` command for a member.
-    pub(crate) fn admin_client(&self, via: u64) -> Command {
-        let mut command = kv();
-        command.args(["admin", "--endpoint", &self.address(via, "redis")]);
-        command
+        let reply = self.query(via, &[&["ADMIN"], words].concat());
+        reply.map_err(|error| format!("{} {error}", error.code().unwrap_or_default()))
     }
 
     /// Adds the joining node `id` through the member `via`, and promotes it to voter.

@@ -1,4 +1,4 @@
-//! `kv unsafely-recover`, which bootstraps a new cluster from the disk of one member.
+//! `kv recover`, which bootstraps a new cluster from the disk of one member.
 
 use std::fs;
 use std::path::Path;
@@ -12,13 +12,9 @@ use quorate_tests::wait::eventually_blocking;
 use crate::processes::kv;
 use crate::processes::{KvCluster, MEMBERS};
 
-/// Runs `kv unsafely-recover` on the data directory of member 1.
+/// Runs `kv recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
-    output_of(
-        kv().args(["unsafely-recover", "--id", "1", "--data"])
-            .arg(data)
-            .args(words),
-    )
+    output_of(kv().arg("recover").arg(data).args(words))
 }
 
 #[test]
@@ -82,7 +78,7 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     )
     .unwrap_err();
     assert!(
-        refused.contains("choose one of them with --initial-member"),
+        refused.contains("choose one of them with --id"),
         "{refused}"
     );
     cluster.add_options(&["--cluster", "kv-2"]);
@@ -144,7 +140,7 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
         ];
         let done = match &*id {
             "1" => recover(&survivor, &new),
-            "2" => recover(&survivor, &[&new[..], &["--initial-member", "2"]].concat()),
+            "2" => recover(&survivor, &[&new[..], &["--id", "2"]].concat()),
             _ => quorate(&[&new[..], &["--id", &id]].concat()),
         };
         assert!(

@@ -9,10 +9,10 @@ use quorate_tests::ports::free_ports;
 use quorate_tests::process::output_of;
 use quorate_tests::wait::eventually_blocking;
 
-/// Asserts that `command` fails with an error about a node, and returns the error.
+/// Asserts that `command` fails with an error of the program, and returns the error.
 fn refused(command: &mut std::process::Command) -> String {
     let output = output_of(command).expect_err("the command fails");
-    assert!(output.starts_with("quorate-kv: node "), "{output}");
+    assert!(output.starts_with("quorate-kv: "), "{output}");
     output
 }
 
@@ -82,7 +82,7 @@ fn bootstrap_incomplete_errors_name_missing_member() {
             .expect("the thread does not panic")
             .expect_err("there is no leader");
         assert!(
-            output.starts_with("quorate-kv: CLUSTERDOWN") && names_member(&output),
+            output.starts_with("CLUSTERDOWN") && names_member(&output),
             "{output}"
         );
         let output = client
@@ -133,12 +133,8 @@ fn peers_differing_from_log_warn_and_log_wins() {
         Ok("v".to_owned()),
         "the member still serves reads"
     );
-    let output = process.log();
-    assert!(
-        output.contains(
-            "--peer names the members {1, 2, 3, 4}, but the log has {1, 2, 3}; the log takes precedence"
-        ),
-        "{output:?}"
+    process.wait_for_log(
+        "--peer names the members {1, 2, 3, 4}, but the log has {1, 2, 3}; the log takes precedence",
     );
 }
 

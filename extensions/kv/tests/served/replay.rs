@@ -1,4 +1,4 @@
-//! `kv replay` and `kv rehearse` on the directory of a stopped node.
+//! `log`, `replay` and `rehearse` on the directory of a stopped node.
 
 use std::fs;
 
@@ -16,6 +16,7 @@ fn stopped_member_is_listed_and_rehearsed() {
     let listed = run("replay {data}").unwrap();
     let line = listed.lines().find(|line| line.contains("second")).unwrap();
     assert!(line.contains(r#" SET "second" "c""#), "{line}");
+    assert!(run("log {data}").unwrap().contains(r#" SET "second" "c""#));
     let position = line.split(' ').next().unwrap();
     let earlier = run(&format!("replay {{data}} --until {position}")).unwrap();
     assert!(

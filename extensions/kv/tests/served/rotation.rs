@@ -94,8 +94,8 @@ impl Machines {
         let reloads = || {
             self.cluster
                 .process(at)
-                .output()
-                .matches("--http-password-file was read again")
+                .log()
+                .matches("--adminpass-file was read again")
                 .count()
         };
         let before = reloads();
@@ -211,7 +211,7 @@ fn member_that_missed_rotation_is_refused_until_it_reloads() {
         cluster.process(id).signal("-HUP");
         cluster
             .process(id)
-            .wait_for_output("--secret-file was read again");
+            .wait_for_log("--secret-file was read again");
     };
     cluster.terminate(3);
     rotate(&cluster, 1);
@@ -309,7 +309,7 @@ fn sighup_before_bootstrap_reloads_gossip_key() {
     machines
         .cluster
         .process(0)
-        .wait_for_output("looks for cluster");
+        .wait_for_log("looking for cluster");
     (0..3).for_each(|at| machines.write_secrets(at, "new", None));
     machines.cluster.process(0).signal("-HUP");
     (1..3).for_each(|at| machines.start(at, &[]));

@@ -44,7 +44,7 @@ fn status_page_with_killed_members_reports_them() {
         .expect("the cluster has three members");
     cluster.kill(killed);
     let reports_killed_member = |status: &String| {
-        let has_remedy = status.contains(&format!(" remove {killed}\""));
+        let has_remedy = status.contains(&format!(" --user admin ADMIN remove {killed}\""));
         status.contains("\"state\":\"degraded\"")
             && status.contains("\"connection\":\"closed\"")
             && has_remedy

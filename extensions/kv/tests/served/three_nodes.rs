@@ -5,12 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use quorate_tests::ports::consecutive_ports;
-use quorate_tests::process::{Dialog, is_installed};
+use quorate_tests::process::{Dialog, is_installed, output_of};
 use redis::Connection;
 use tempfile::TempDir;
 
-use crate::processes::{command, connect, kv};
-use crate::selected;
+use crate::processes::{command, connect, engine_option, kv};
 
 /// A process with three nodes, whose Redis ports are `first_port` and the next two ports.
 struct ThreeNodes {
@@ -22,7 +21,7 @@ impl ThreeNodes {
     fn start(data: &Path, first_port: u16) -> Self {
         let mut starting = kv();
         starting
-            .args(crate::processes::engine_option())
+            .args(engine_option())
             .arg("--data")
             .arg(data)
             .args(["--port", &first_port.to_string()]);
@@ -41,31 +40,15 @@ impl ThreeNodes {
     /// Reads and checks the lines that the process prints at startup. The nodes serve clients
     /// afterwards.
     fn assert_startup_output(&mut self, data: &Path) {
-        assert_eq!(self.next_line(), format!("data in {}", data.display()));
-        for (id, port) in (1..=3).zip(self.first_port..) {
-            assert_eq!(
-                self.next_line(),
-                format!("node {id} serves on 127.0.0.1:{port}")
-            );
+        let ports = [0, 1, 2].map(|offset| format!("127.0.0.1:{}", self.first_port + offset));
+        let data = data.display();
+        for expected in [
+            format!("Three members run, with their data in {data}. Ctrl-C stops them."),
+            format!("They run the Redis server on {}. Try:", ports.join(", ")),
+            format!("  redis-cli -p {} set greeting hello", self.first_port),
+        ] {
+            assert_eq!(self.next_line(), expected);
         }
-        let output = self.next_line();
-        let (leads, advice) = output
-            .split_once("; ")
-            .expect("the line has the leader and a suggested command");
-        let is_led = leads.starts_with("node ") && leads.ends_with(" leads");
-        assert!(
-            if selected::capabilities().leader {
-                is_led
-            } else {
-                leads == "the engine has no leader"
-            },
-            "{output}"
-        );
-        assert_eq!(
-            advice,
-            format!("try: redis-cli -p {} set greeting hello", self.first_port)
-        );
-        assert_eq!(self.next_line(), "Ctrl-C stops them");
     }
 
     fn connect(&self, node: u16) -> Connection {
@@ -155,10 +138,7 @@ fn redis_benchmark_on_each_node_has_no_errors() {
 
 #[test]
 fn help_shows_default_ports() {
-    let help = kv().arg("--help").output().expect("kv starts");
-    let help = String::from_utf8_lossy(&help.stdout).into_owned();
-    assert!(
-        help.contains("6401 to 6403") && help.contains("[default: 6401]"),
-        "{help}"
-    );
+    let help = |words: &[&str]| output_of(kv().args(words)).unwrap();
+    assert!(help(&["--help"]).contains("6401 to 6403"));
+    assert!(help(&["dev", "--help"]).contains("[default: 6401]"));
 }

@@ -2,7 +2,7 @@
 
 use quorate_tests::process::output_of;
 
-use crate::processes::{KvCluster, create_log, kv};
+use crate::processes::{KvCluster, STARTED, create_log, kv};
 
 #[test]
 fn values_with_units_and_windows_line_endings_are_accepted() {
@@ -44,8 +44,8 @@ fn values_with_units_and_windows_line_endings_are_accepted() {
         .as_deref(),
         Ok("1")
     );
-    let endpoint = format!("http://127.0.0.1:{}/", cluster.port(2, "redis"));
-    output_of(kv().args(["admin", "--endpoint", &endpoint, "members\r"])).unwrap();
+    let endpoint = format!("http://127.0.0.1:{}/", cluster.port(2, "client"));
+    output_of(kv().args(["--endpoint", &endpoint, "members\r"])).unwrap();
 }
 
 #[test]
@@ -72,8 +72,7 @@ fn variable_that_would_be_ignored_stops_start() {
             "mean KV_CLIENT_SECRET_FILE?",
         ),
         ("node", "KV_SECRET", "mean KV_SECRET_FILE?"),
-        ("node", "KV_REQUIREPASS", "`serve` reads KV_REQUIREPASS"),
-        ("join", "KV_CONFIG", "`serve` reads KV_CONFIG"),
+        ("join", "KV_SECRET_FILE", "the shared secret from 1"),
     ] {
         let message = failure(subcommand, variable);
         assert!(message.contains(expected), "{variable}: {message}");
@@ -87,8 +86,6 @@ fn variable_that_would_be_ignored_stops_start() {
         let message = output_of(&mut local).unwrap_err();
         assert!(message.contains(expected), "{variable}: {message}");
     }
-    let message = failure("node", "KV_ID");
-    assert!(!message.contains("KV_ID"), "the flag is given: {message}");
     let mut client = kv();
     client.args([
         "client",
@@ -122,11 +119,8 @@ fn data_of_a_cluster_name_with_whitespace_still_opens() {
     create_log(&cluster.data(1), "kv\r", 1);
     for (name, count) in [("\"kv\\r\"", 1), ("kv\r", 2)] {
         let process = cluster.start_substitute(1, &mut member(name));
-        let line = process.first_line();
-        assert!(
-            line.starts_with("node 1 of cluster kv\\r serves"),
-            "{line:?}"
-        );
+        let line = process.wait_for_log(STARTED);
+        assert!(line.contains("node 1 of cluster kv\\r serves"), "{line:?}");
         assert_eq!(cluster.query(1, &["INCR", "starts"]), Ok(count));
         assert!(process.end_by("-TERM"));
     }
@@ -143,7 +137,7 @@ fn reference_of_flags_is_current() {
         "kv",
         "quorate-kv",
         crate::processes::KV,
-        |_| true,
+        |command| matches!(command, "serve" | "dev" | "client"),
     );
 }
 

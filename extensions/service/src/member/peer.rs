@@ -52,3 +52,55 @@ impl FromStr for Peer {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+    use quorate_program::command_line::try_match;
+
+    use super::*;
+    use crate::member::options::MemberOptions;
+
+    fn peers(values: &[&str]) -> Result<Peers, String> {
+        let mut words = vec!["p", "--id", "1", "--data", "d", "--cluster", "c"];
+        words.extend(values.iter().flat_map(|value| ["--peer", *value]));
+        let matches = try_match(MemberOptions::augment_args(Command::new("p")), words);
+        let options = matches.and_then(|it| MemberOptions::from_arg_matches(&it));
+        let options = options.map_err(|error| error.to_string())?;
+        unique_peers(&options.peers, "--peer").map_err(|error| error.cause)
+    }
+
+    #[test]
+    fn peers_in_any_form_parse_to_same_list() {
+        let all = Peers::from([(1, "a:7000"), (2, "b:7000"), (3, "c:7000")]);
+        let forms: [&[&str]; 6] = [
+            &["1=a:7000", "2=b:7000", "3=c:7000"],
+            &["1=a:7000,2=b:7000,3=c:7000"],
+            &["1=a:7000, 2=b:7000 , 3 = c:7000"],
+            &["1=a:7000 2=b:7000 3=c:7000"],
+            &["1=http://a:7000,2=tcp://b:7000/,3=c:7000,\r"],
+            &["3=c:7000,1=a:7000", "2=b:7000"],
+        ];
+        for form in forms {
+            assert_eq!(peers(form), Ok(all.clone()), "{form:?}");
+        }
+    }
+
+    #[test]
+    fn peers_malformed_fail_with_expected_form() {
+        for wrong in [
+            "1=a:7000;2=b:7000",
+            "1=a:7000 b:7000",
+            ",",
+            "1=",
+            "=a:7000",
+            "a:7000",
+            "one=a:7000",
+        ] {
+            let message = peers(&[wrong]).expect_err(wrong);
+            assert!(message.contains("such as 1"), "{wrong}: {message}");
+        }
+        let twice = peers(&["1=a:7000,2=b:7000,2=c:7000"]).unwrap_err();
+        assert!(twice.contains("names member 2 twice, at b:7000 and at c:7000"));
+    }
+}

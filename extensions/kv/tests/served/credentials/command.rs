@@ -26,8 +26,8 @@ fn flags<'a>(output: &'a str, audience: &str) -> impl Iterator<Item = &'a str> +
 fn printed_flags_start_member_that_requires_password() {
     let mut cluster = KvCluster::unstarted(&["--client-listen", "{host}:{client}"]);
     let output = create(&cluster, "secrets");
-    let all = flags(&output, "every node").chain(flags(&output, "a node with --client-listen"));
-    cluster.add_options(&all.collect::<Vec<_>>());
+    cluster.add_options(&flags(&output, "every node").collect::<Vec<_>>());
+    cluster.add_options(&["--requirepass-file", "secrets/client.secret"]);
     let password = std::fs::read_to_string(cluster.path("secrets/client.secret")).unwrap();
     let command = &mut cluster.command(1);
     cluster.launch(1, command);

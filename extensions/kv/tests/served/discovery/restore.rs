@@ -83,20 +83,13 @@ fn recovered_survivor_is_joined_by_empty_machines() {
     let mut machines = Machines::new();
     machines.start_three(&[]);
     machines.assert_has_all_keys(1);
-    let page = machines.page(1, "/status.json").unwrap();
-    let id = ["1", "2", "3"]
-        .into_iter()
-        .find(|id| page.contains(&format!("\"node\":\"{id}\",\"engine\"")))
-        .unwrap();
     for at in 0..3 {
         machines.kill(at);
         fs::rename(machines.data(at), machines.path(&format!("old-{at}"))).unwrap();
     }
     // The survivor's address goes to an empty machine.
     let mut recover = kv();
-    recover
-        .args(["unsafely-recover", "--id", id, "--data"])
-        .arg(machines.path("old-1"));
+    recover.arg("recover").arg(machines.path("old-1"));
     let shown = output_of(&mut recover).unwrap();
     let store = shown.rsplit(' ').next().unwrap();
     output_of(

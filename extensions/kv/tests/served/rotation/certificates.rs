@@ -141,7 +141,7 @@ fn rotation_of_authority_with_seeds_refuses_no_member() {
     machines
         .cluster
         .process(1)
-        .wait_for_output("certificate for clients was read again");
+        .wait_for_log("certificate for clients was read again");
     for log in (0..3).map(|at| machines.cluster.log(at)) {
         assert!(
             !log.contains("accept the certificate") && !log.contains("keeps the previous"),
