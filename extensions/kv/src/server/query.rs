@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate::machine::{DecodeBudget, Payload, PayloadError};
+use quorate::machine::{DecodeBudget, Payload, PayloadError, SerdePayload};
 use quorate::{Error, Node, Queryable, ReadLevel};
 use tokio::task::spawn_blocking;
 
@@ -57,6 +57,20 @@ impl Payload for TimedQuery {
         }
         bytes.advance(1);
         Query::decode_limited(bytes, budget).map(Self::AtLogTime)
+    }
+}
+
+/// The command `query` and the gateway ask at wall time, so an undecided expiry answers `null`.
+impl SerdePayload for TimedQuery {
+    type Value = Query;
+
+    fn from_serde(query: Query) -> Self {
+        Self::AtWallTime(query)
+    }
+
+    fn as_serde(&self) -> &Query {
+        let (Self::AtWallTime(query) | Self::AtLogTime(query)) = self;
+        query
     }
 }
 
