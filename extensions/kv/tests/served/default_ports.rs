@@ -8,6 +8,7 @@ use quorate_network::Network;
 use quorate_tests::process::{Process, output_of};
 use quorate_tests::programs::operator_tool;
 use quorate_tests::wait::eventually_blocking;
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::files::Files;
@@ -47,9 +48,9 @@ They run the Redis server on 127.0.0.1:6401, 127.0.0.1:6402, 127.0.0.1:6403. Try
             program.args(["status", "--json"]);
             eventually_blocking("the status of all three nodes", || {
                 let status = output_of(&mut program).ok()?;
-                let nodes: Vec<serde_json::Value> = serde_json::from_str(&status).ok()?;
-                let ready = nodes.iter().filter(|it| it["status"]["ready"] == true);
-                (ready.count() == 3).then_some(())
+                let status: Value = serde_json::from_str(&status).ok()?;
+                let members = status[0]["status"]["members"].as_array()?.iter();
+                (members.filter(|it| it["responds"] == true).count() == 3).then_some(())
             });
         }
         output_of(kv().arg("snapshot")).expect("every local client may administer");
@@ -76,6 +77,7 @@ fn no_default_client_port_bypasses_password() {
         member.wait_for_log(STARTED);
         assert!(TcpStream::connect("127.0.0.1:6400").is_err());
 
+        drop(local);
         let opened = start("--data opened --port 6411 --client-port 6400");
         opened.wait_for_output("quorate-kv status");
         output_of(kv().arg("members")).expect("the flag has opened the port");

@@ -42,7 +42,10 @@ fn cluster_with_damaged_member() -> KvCluster {
     );
     flip_in_segment(&cluster.data(1), VALUE.as_bytes());
     let refused = output_of(&mut cluster.command(1)).unwrap_err();
-    let command = format!("run `quorate log quarantine {}`", cluster.data(1).display());
+    let command = format!(
+        "run `quorate-kv log quarantine {}`",
+        cluster.data(1).display()
+    );
     assert!(refused.contains(&command), "{refused}");
     cluster
 }
@@ -70,7 +73,7 @@ fn accept_moved_lets_member_start_on_copy() {
     let refused =
         output_of(&mut cluster.command(1)).expect_err("an inspection does not accept the copy");
     assert!(
-        refused.contains("run `quorate log accept-moved`") && refused.contains("number differs"),
+        refused.contains("run `quorate-kv log accept-moved`") && refused.contains("number differs"),
         "{refused}"
     );
     assert!(

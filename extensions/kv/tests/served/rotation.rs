@@ -92,11 +92,12 @@ impl Machines {
     /// Sends SIGHUP, and waits until the last file has been reloaded.
     fn reload(&self, at: u64) {
         let reloads = || {
-            self.cluster
-                .process(at)
-                .log()
-                .matches("--adminpass-file was read again")
-                .count()
+            let log = self.cluster.process(at).log();
+            let outcomes = ["--adminpass-file was read again", "for --adminpass-file: "];
+            outcomes
+                .map(|it| log.matches(it).count())
+                .iter()
+                .sum::<usize>()
         };
         let before = reloads();
         self.cluster.process(at).signal("-HUP");
