@@ -92,11 +92,12 @@ impl Machines {
     /// Sends SIGHUP, and waits until the last file has been reloaded.
     fn reload(&self, at: u64) {
         let reloads = || {
-            self.cluster
-                .process(at)
-                .output()
-                .matches("--http-password-file was read again")
-                .count()
+            let log = self.cluster.process(at).log();
+            let outcomes = ["--adminpass-file was read again", "for --adminpass-file: "];
+            outcomes
+                .map(|it| log.matches(it).count())
+                .iter()
+                .sum::<usize>()
         };
         let before = reloads();
         self.cluster.process(at).signal("-HUP");
@@ -211,7 +212,7 @@ fn member_that_missed_rotation_is_refused_until_it_reloads() {
         cluster.process(id).signal("-HUP");
         cluster
             .process(id)
-            .wait_for_output("--secret-file was read again");
+            .wait_for_log("--secret-file was read again");
     };
     cluster.terminate(3);
     rotate(&cluster, 1);
@@ -309,7 +310,7 @@ fn sighup_before_bootstrap_reloads_gossip_key() {
     machines
         .cluster
         .process(0)
-        .wait_for_output("looks for cluster");
+        .wait_for_log("looking for cluster");
     (0..3).for_each(|at| machines.write_secrets(at, "new", None));
     machines.cluster.process(0).signal("-HUP");
     (1..3).for_each(|at| machines.start(at, &[]));
