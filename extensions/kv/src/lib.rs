@@ -2,7 +2,7 @@
 //! program. `README.md` is its manual.
 //!
 //! ```text
-//! cargo kv            3 nodes on this machine
+//! cargo kv                                     3 nodes on this machine
 //! redis-cli -p 6401 set greeting hello         any node accepts any command
 //! redis-cli -p 6403 get greeting               a GET sees every acknowledged SET
 //! ```
