@@ -40,7 +40,7 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     sh.change_dir(sh.create_dir(&directory)?);
     cmd!(sh, "cargo -q {arguments...} --version").run()?;
     let store = cmd!(sh, "cargo -q {arguments...}");
-    let _store = Server::start(store, &directory.join("kv.log"))?;
+    let _store = Server::start(store, directory.join("kv.log").as_std_path())?;
     let is_serving = "until redis-cli -p 6403 ping; do sleep 1; done";
     cmd!(sh, "timeout 60 sh -c {is_serving}").run()?;
     let printed = cmd!(sh, "sh -ec {clients}").read()?;
