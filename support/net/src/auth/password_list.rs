@@ -155,17 +155,6 @@ impl fmt::Debug for PasswordList {
 }
 
 impl PasswordFile {
-    /// Reads the password that a client with this file sends: the line of the current password,
-    /// with its blanks.
-    ///
-    /// # Errors
-    /// The errors of [`PasswordList::from_file`] for the format [`Line`](PasswordFormat::Line).
-    pub fn read_current_line(&self) -> io::Result<String> {
-        let file = SecretFile::read(&self.path, self.subject)?;
-        let lines = password_lines(&file.bytes).map_err(|problem| self.invalid(problem))?;
-        lines.into_iter().next().ok_or_else(|| self.invalid(EMPTY))
-    }
-
     fn read_accepted(&self) -> io::Result<(Accepted, Secrets)> {
         let file = SecretFile::read(&self.path, self.subject)?;
         let secrets = file.secrets();

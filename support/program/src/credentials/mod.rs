@@ -39,8 +39,6 @@ pub const ABOUT: &str = "Create the secrets of a cluster in a directory, and wit
 pub enum Program {
     /// A program on `quorate-service`.
     Service,
-    /// `quorate-kv`.
-    Kv,
     /// `quorate-etcd`, whose certificates name only hosts.
     Etcd,
 }

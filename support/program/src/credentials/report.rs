@@ -55,7 +55,7 @@ impl Report {
             report.flags.push((format!("node {}", node.name), flags));
         }
         let [authority, certificate, key] = match program {
-            Program::Service | Program::Kv => ["tls-ca", "tls-cert", "tls-key"],
+            Program::Service => ["tls-ca", "tls-cert", "tls-key"],
             Program::Etcd => ["cacert", "cert", "key"],
         };
         if !nodes.is_empty() {
@@ -126,25 +126,6 @@ const fn secret_flags(program: Program) -> &'static [(&'static str, SecretFlags)
             ),
             ("the commands of operators", &[("secret-file", "admin")]),
         ],
-        Program::Kv => &[
-            (
-                "every node",
-                &[
-                    ("secret-file", "member"),
-                    ("requirepass-file", "client"),
-                    ("adminpass-file", "admin"),
-                    ("http-password-file", "page"),
-                ],
-            ),
-            (
-                "a node with --client-listen",
-                &[
-                    ("client-secret-file", "client"),
-                    ("client-read-secret-file", "read"),
-                    ("client-admin-secret-file", "admin"),
-                ],
-            ),
-        ],
         Program::Etcd => &[
             ("every node", &[("peer-secret-file", "member")]),
             (
@@ -165,7 +146,7 @@ fn node_flags(
     let certificate = format!("{name}.pem");
     let key = format!("{name}-key.pem");
     let names = match program {
-        Program::Service | Program::Kv => [
+        Program::Service => [
             "tls-cert",
             "tls-key",
             "tls-ca",

@@ -93,7 +93,7 @@ fn nodes_in_any_form_have_their_hosts() {
         "1=10.0.0.1:7000, 02=https://DB2.example:2380/,[::2],fd00:0::2",
         "3,a=[::4]:1",
     ];
-    let nodes = node::parse_all(&values.map(str::to_owned), Program::Kv, Some("kv")).unwrap();
+    let nodes = node::parse_all(&values.map(str::to_owned), Program::Service, Some("kv")).unwrap();
     let shown = nodes
         .iter()
         .map(|it| format!("{} {:?} {}", it.name, it.member_name, it.hosts.join(" ")));
@@ -108,7 +108,7 @@ fn nodes_in_any_form_have_their_hosts() {
     );
     for wrong in ["", "10.0.0.1", "1=", "1=0.0.0.0", "../a=b"] {
         assert!(
-            node::parse_all(&[wrong.to_owned()], Program::Kv, Some("kv")).is_err(),
+            node::parse_all(&[wrong.to_owned()], Program::Service, Some("kv")).is_err(),
             "{wrong}"
         );
     }
