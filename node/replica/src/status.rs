@@ -104,7 +104,7 @@ impl fmt::Display for StoreRefusal {
         let cause = format!("node {node} is known by another disk, so its messages are refused");
         let remedy = format!(
             "bring the old disk back, or run `{program} remove {node}` and `{program} add {node} ADDRESS`. An empty node with \
-             --rejoin-if-empty, or in quarantine, is readmitted automatically"
+             --rejoin-if-empty, or in quarantine, is readmitted automatically by a running majority"
         );
         write!(f, "{cause}; {remedy}")
     }

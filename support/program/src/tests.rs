@@ -391,3 +391,51 @@ fn node_id_is_any_unsigned_number() {
         assert!(crate::node_id(text).is_err(), "{text:?}");
     }
 }
+
+#[test]
+fn connect_address_bare_port_is_loopback() {
+    let inputs = ["6401", ":6401", "localhost:6401", "tcp://10.0.0.1:6401/"];
+    let expected_values = [
+        "127.0.0.1:6401",
+        "127.0.0.1:6401",
+        "localhost:6401",
+        "10.0.0.1:6401",
+    ];
+    assert_eq!(
+        inputs.map(address::connect),
+        expected_values.map(|it| Ok(it.to_owned()))
+    );
+    for wrong in ["", "node-1", "0", "node-1:0"] {
+        assert!(
+            address::connect(wrong).is_err_and(|message| message.contains("write ")),
+            "{wrong}"
+        );
+    }
+}
+
+#[test]
+fn listen_address_bare_port_keeps_no_host() {
+    let inputs = [
+        "7000",
+        ":7000",
+        "*:7000",
+        "0.0.0.0:7000",
+        "[::1]:7000",
+        "tcp://node-1:7000/",
+    ];
+    let expected_values = [
+        ":7000",
+        ":7000",
+        "0.0.0.0:7000",
+        "0.0.0.0:7000",
+        "[::1]:7000",
+        "node-1:7000",
+    ];
+    assert_eq!(
+        inputs.map(address::listen_or_port),
+        expected_values.map(|it| Ok(it.to_owned()))
+    );
+    for wrong in ["", "node-1", "70000", "node-1:port"] {
+        assert!(address::listen_or_port(wrong).is_err(), "{wrong}");
+    }
+}

@@ -212,7 +212,7 @@ async fn write<E: Engine>(folder: &Path) -> Outcome<String> {
 }
 
 /// The logs go on where they were written, and not on a snapshot of their file system.
-async fn go_on<E: Engine>(folder: &Path, session: SessionId) -> Outcome<()> {
+async fn go_on<E: Engine>(folder: &Path, session: SessionId, is_new: bool) -> Outcome<()> {
     let refused = start::<E>(folder, VOLUME + 1).map(drop);
     let is_refused = matches!(
         refused,
@@ -230,7 +230,10 @@ async fn go_on<E: Engine>(folder: &Path, session: SessionId) -> Outcome<()> {
             format!("{BACKED_UP} later")
         );
     }
-    Ok(())
+    let leader = nodes[0].wait_for_leader().await?;
+    let leader = nodes.iter().find(|node| node.id() == leader);
+    let port = listen(leader.ok_or("the leader is no member")?).await?;
+    by_hand(port.local_addr(), "notes", is_new).await
 }
 
 /// A cluster that has begun with the backup has its state and its sessions.
@@ -293,15 +296,16 @@ async fn read<E: Engine>(
     let (notes, ()) = tokio::join!(beginning, sending);
     let node = begun::<Raft>(&there, notes, session).await?;
     let port = listen(&node).await?;
-    by_hand(port.local_addr(), is_new).await?;
-    go_on::<E>(folder, session).await
+    by_hand(port.local_addr(), "notes-2", true).await?;
+    go_on::<E>(folder, session, is_new).await
 }
 
 /// An operator's program of the version that first spoke `qrclnt02` takes a backup, byte for byte.
-/// If the data `is_new`, so that no release wrote it, the cluster refuses that handshake.
-async fn by_hand(address: SocketAddr, is_new: bool) -> Outcome<()> {
+/// A cluster that `is_new`, because no release has run it, refuses that handshake.
+async fn by_hand(address: SocketAddr, cluster: &str, is_new: bool) -> Outcome<()> {
     let mut stream = TcpStream::connect(address).await?;
-    let (hello, mut challenge) = ([&b"qrclnt02\x07notes-2"[..], &[9; 16]].concat(), [0; 17]);
+    let name = [&[cluster.len() as u8], cluster.as_bytes()].concat();
+    let (hello, mut challenge) = ([&b"qrclnt02"[..], &name, &[9; 16]].concat(), [0; 17]);
     stream.write_all(&hello).await?;
     stream.read_exact(&mut challenge).await?;
     assert_eq!(challenge[0], 2);
@@ -345,15 +349,12 @@ async fn by_hand(address: SocketAddr, is_new: bool) -> Outcome<()> {
         );
         match &frame[8..] {
             [5, piece @ ..] => backup.extend(piece),
-            // Node 1 leads, and the answer is empty.
-            [3, 1, 1, 0, 0, 0, 0, 0, 0, 0, 5] => break,
+            // The leader, if the engine has one, and the empty answer.
+            [3, 1, 1..=3, 0, 0, 0, 0, 0, 0, 0, 5] | [3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5] => break,
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(
-        BackupInfo::read(&*backup).await?.cluster.as_str(),
-        "notes-2"
-    );
+    assert_eq!(BackupInfo::read(&*backup).await?.cluster.as_str(), cluster);
     Ok(())
 }
 

@@ -69,6 +69,12 @@ pub(crate) fn prepare(
             ("--port", format!("127.0.0.1:{port}"))
         }
     };
+    let has_client_port = setup.options.client_listen.is_some();
+    if passwords.are_required() && has_client_port && setup.access.is_open_to(Permission::Read) {
+        tracing::warn!(
+            "the client port needs no credential, so its clients bypass the passwords; set --client-secret-file"
+        );
+    }
     let mut ports = ServerPorts::new(flag, address, "pass client.secret to --requirepass-file");
     ports.tls = options.tls_listen.map(|address| ("--tls-listen", address));
     ports.has_password = passwords.are_required();
@@ -162,7 +168,8 @@ impl RedisServer {
 /// when the cluster bootstraps.
 fn warn_if_peers_differ(status: &Status, listed: &BTreeSet<u64>) {
     let logged: BTreeSet<u64> = status.membership.members().map(|id| id.0).collect();
-    if *listed != logged {
+    // A node that rejoins has no members yet.
+    if !logged.is_empty() && *listed != logged {
         tracing::warn!(
             "--peer names the members {listed:?}, but the log has {logged:?}; the log takes precedence, correct --peer"
         );

@@ -373,10 +373,10 @@ impl HttpAccess {
     /// Returns whether clients must use TLS.
     pub const fn has_tls(&self) -> bool {
         #[cfg(feature = "tls")]
-        if self.0.tls.is_some() {
-            return true;
-        }
-        false
+        let has_tls = self.0.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        let has_tls = false;
+        has_tls
     }
 
     /// Runs the TLS handshake with the ALPN `protocols`, if TLS is configured. Also returns the
