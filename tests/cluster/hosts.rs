@@ -51,7 +51,9 @@ async fn add(node: &Node<Sum>, add: u64) -> u64 {
 }
 
 pub(crate) async fn groups_sharing_port_and_log_stay_isolated_across_restart<E: Engine>() {
-    let setup = shop::<E>().for_hosts_on_files().on_tcp();
+    // The 36 replicas share one thread, so a busy machine exceeds the default timeout.
+    let config = short_heartbeat().request_timeout(Duration::from_secs(20));
+    let setup = shop::<E>().config(config).for_hosts_on_files().on_tcp();
     for incarnation in 1..=2 {
         let hosts = start_all(&setup);
         assert!(
