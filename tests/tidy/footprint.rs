@@ -25,8 +25,8 @@ const UNUSED: [(&str, &[&str]); 11] = [
     ("quorate-etcd", UNUSED_BY_SERVER),
     ("disk-state", UNUSED_BY_SERVER),
     ("own-port", UNUSED_BY_SERVER),
-    ("disk-partitions", &[TRANSACTIONS, PLOTS, LOAD, CLI]),
-    ("bank", &[PLOTS, LOAD, CLI]),
+    ("disk-partitions", &[PLOTS, LOAD]),
+    ("bank", &[PLOTS, LOAD]),
 ];
 
 /// Returns the crates that a build of `package` alone compiles. `cargo metadata` cannot tell,

@@ -5,17 +5,20 @@
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use quorate_tests::http::{get, get_with_token, status_and_body};
 use quorate_tests::process_cluster::ProcessCluster;
 
 const BANK: &str = env!("CARGO_BIN_EXE_bank");
 
 fn start_host(hosts: &mut ProcessCluster, id: u64, engine: &str) {
-    let arguments = "host --id={id} --data={id} --listen={host}:{peer} --client-listen={host}:{client} \
-        --cut=account/00000005 --peer-secret-file=peer --read-secret-file=read --write-secret-file=write";
+    let arguments = "serve --id={id} --data={id} --client-listen={host}:{client} --gateway-listen={host}:{gateway} \
+        --cut=account/00000005 --secret-file=peer --client-read-secret-file=read --client-secret-file=write";
     let mut command = hosts.command_for(id, BANK, arguments);
-    command.args(["--engine", engine]).env("RUST_LOG", "error");
+    command.args(["--engine", engine]).env("RUST_LOG", "info");
     command.args((1..=3).map(|peer| hosts.expand(peer, "--peer={id}={host}:{peer}")));
-    assert_eq!(hosts.launch(id, &mut command).first_line(), "ready");
+    hosts
+        .launch(id, &mut command)
+        .wait_for_log("of cluster bank serves");
 }
 
 /// Runs the program as a client of the hosts.
@@ -119,6 +122,13 @@ fn check_named_transfers(engine: &str) {
         ["10", "190"]
     );
     assert_eq!(client.print("read", &["audit"]), "10 accounts, total 1000");
+    let gateway = hosts.address(2, "gateway");
+    let balance = get_with_token(&gateway, "/accounts/8", &"read".repeat(16)).unwrap();
+    assert_eq!(status_and_body(&balance), (200, "190\n"));
+    assert_eq!(
+        status_and_body(&get(&gateway, "/accounts/8").unwrap()).0,
+        401
+    );
     for (secret, to, words) in [
         ("read", "2", "may read, not write"),
         ("write", "10", "account 10 does not exist"),

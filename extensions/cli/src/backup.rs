@@ -415,7 +415,7 @@ pub(crate) struct WithProgress<T> {
     bar: ProgressBar,
 }
 
-#[cfg(feature = "standalone")]
+#[cfg(feature = "partitions")]
 impl<T> WithProgress<T> {
     /// Counts the bytes of a stream whose length is unknown.
     pub(crate) fn counting(inner: T) -> Self {

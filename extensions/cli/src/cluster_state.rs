@@ -126,10 +126,10 @@ impl ClusterState {
 
     /// Fails if the cluster has partitions, and this program cannot examine them.
     pub(crate) fn check_examinable(&self, options: &Options) -> Result<(), String> {
-        let knows_partitions = cfg!(feature = "standalone") && options.service.is_none();
+        let knows_partitions = cfg!(feature = "partitions") && options.service.is_none();
         if self.is_partitioned == Some(true) && !knows_partitions {
             return Err(
-                "the endpoints serve partitions, which a service cannot examine; use the program `quorate`"
+                "the endpoints serve partitions, which a service of a single group cannot examine; use the program `quorate`"
                     .to_owned(),
             );
         }
@@ -211,7 +211,7 @@ impl ClusterState {
 
 /// Returns whether `group` can be the map of partitions, or a partition.
 fn may_be_partitioned(group: u32) -> bool {
-    #[cfg(feature = "standalone")]
+    #[cfg(feature = "partitions")]
     if group >= quorate_partitions::Map::FIRST_GROUP.0 {
         return true;
     }

@@ -76,11 +76,11 @@ pub(crate) enum Command {
     /// Show the status again every second, until Ctrl-C
     Watch,
     /// List the groups of the hosts, with the leader of each
-    #[cfg(feature = "standalone")]
+    #[cfg(feature = "partitions")]
     Groups,
     /// Show the hosts and the partitions; with a subcommand, split, move, back up or recover
     /// partitions
-    #[cfg(feature = "standalone")]
+    #[cfg(feature = "partitions")]
     Partitions(crate::partitions::Settings),
     /// List the members, according to the leader
     Members,
@@ -153,7 +153,7 @@ mod tests {
         for (command, unused) in [
             ("recover dir", "--endpoint"),
             ("log verify dir", "--secret-file"),
-            #[cfg(feature = "standalone")]
+            #[cfg(feature = "partitions")]
             ("partitions", "--group"),
         ] {
             let parse = |rest: &str| {

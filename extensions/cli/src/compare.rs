@@ -10,7 +10,7 @@ use quorate::client::ClientCredentials;
 use quorate::host::GroupId;
 use quorate::internal::{named_nodes as named, program_name};
 use quorate::machine::Index;
-#[cfg(feature = "standalone")]
+#[cfg(feature = "partitions")]
 use quorate_partitions::internal::is_log_of_recovered_map;
 use serde_json::{Value, json};
 
@@ -342,7 +342,7 @@ async fn served_groups(
             Vec::new()
         });
         for status in &list {
-            #[cfg(feature = "standalone")]
+            #[cfg(feature = "partitions")]
             if status.role.is_none() && is_log_of_recovered_map(status.group) {
                 continue;
             }

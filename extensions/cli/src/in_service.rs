@@ -50,8 +50,13 @@ fn adapt(command: clap::Command) -> Option<clap::Command> {
     })
 }
 
-/// Adds the flags of [`Options`] to `command`.
+/// Adds the flags of [`Options`] to `command`, which refuses `--group`.
 pub fn with_shared_flags(command: clap::Command) -> clap::Command {
+    with_group_flag(command).mut_arg("group", refused::<u32>)
+}
+
+/// Adds the flags of [`Options`] to `command`, including `--group`.
+pub(crate) fn with_group_flag(command: clap::Command) -> clap::Command {
     let quorate = CommandLine::command();
     let name = command.get_name().to_owned();
     // The `log` of a service also lists the commands of a running member.
@@ -59,7 +64,7 @@ pub fn with_shared_flags(command: clap::Command) -> clap::Command {
         let is_used = name == "log" || uses(&name, flag);
         flag.clone().hide(!is_used).help_heading(SHARED_HEADING)
     });
-    command.args(flags).mut_arg("group", refused::<u32>)
+    command.args(flags)
 }
 
 /// Hides `flag`, and refuses each value. The flag must exist, because the options have its field.
@@ -91,13 +96,17 @@ pub async fn run_in_service(
 }
 
 /// Converts the matches of a subcommand. The derived conversion needs the matches of its parent.
-fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::Error> {
+pub(crate) fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::Error> {
     let command = match name {
         "status" => Command::Status {
             check: matches.get_flag("check"),
         },
         "wait" => Command::Wait(FromArgMatches::from_arg_matches(matches)?),
         "watch" => Command::Watch,
+        #[cfg(feature = "partitions")]
+        "groups" => Command::Groups,
+        #[cfg(feature = "partitions")]
+        "partitions" => Command::Partitions(FromArgMatches::from_arg_matches(matches)?),
         "members" => Command::Members,
         "compare" => Command::Compare(FromArgMatches::from_arg_matches(matches)?),
         "upgrade" => Command::Upgrade(FromArgMatches::from_arg_matches(matches)?),

@@ -5,16 +5,16 @@
 //! must depend on this crate with `default-features = false`, and enable an engine of `quorate`
 //! itself. The default features enable all engines, which changes the default engine of the build.
 //!
-//! The default feature `standalone` builds the program `quorate`, and what only that program has:
-//! `groups`, `partitions` and `bench`. A service lacks these even if another crate enables the
-//! feature.
+//! The default feature `standalone` builds the program `quorate`, with `bench`. The feature
+//! `partitions` adds `groups` and `partitions`. A service of a single group lacks all three, even if
+//! another crate enables the features.
 //!
 //! # Layout
 //!
 //! | modules | purpose |
 //! |---|---|
 //! | `command_line`, `help`, `options`, `credentials`, `run` | parse the arguments, and run a command |
-//! | `in_service` | the commands as a part of the program of a service |
+//! | `in_service`, `in_partitioned_service` | the commands as a part of the program of a service |
 //! | `cluster_state`, `partition_probe`, `status`, `compare`, `groups`, `wait` | inspect a running cluster |
 //! | `members`, `change` | change the members and the leader |
 //! | `upgrade` | show and finalize an upgrade |
@@ -40,9 +40,11 @@ mod console;
 mod credentials;
 mod exit_code;
 mod failure;
-#[cfg(feature = "standalone")]
+#[cfg(feature = "partitions")]
 mod groups;
 mod help;
+#[cfg(feature = "partitions")]
+mod in_partitioned_service;
 mod in_service;
 #[doc(hidden)]
 pub mod internal;
@@ -50,7 +52,7 @@ mod members;
 mod new_member;
 mod options;
 mod partition_probe;
-#[cfg(feature = "standalone")]
+#[cfg(feature = "partitions")]
 mod partitions;
 mod recover;
 mod restore;

@@ -97,7 +97,7 @@ async fn execute(
             file, check: true, ..
         } => backup::check(file, options).await?,
         Command::Archive(settings) => return archive::run(settings, options).await,
-        #[cfg(feature = "standalone")]
+        #[cfg(feature = "partitions")]
         Command::Partitions(settings) => return crate::partitions::run(settings, options).await,
         Command::ChangeEngine(settings) => change_engine::run(settings, options).await?,
         Command::Recover(settings) => recover::run(settings, options).await?,
@@ -165,7 +165,7 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         Command::Upgrade(settings) => {
             upgrade::run(&endpoints, &credentials, settings, options).await?;
         }
-        #[cfg(feature = "standalone")]
+        #[cfg(feature = "partitions")]
         Command::Groups => crate::groups::show(&admin.groups().await, options)?,
         Command::Members => {
             let members = admin.members().await.map_err(|error| explain(&error))?;

@@ -110,7 +110,7 @@ pub(crate) fn loss_json(loss: &Loss) -> Value {
 }
 
 /// Refuses the directory of a host of partitions.
-#[cfg(feature = "standalone")]
+#[cfg(feature = "partitions")]
 pub(crate) async fn check_no_partitions(directory: &Path) -> Result<(), Explanation> {
     use quorate_partitions::internal::{holds_map, is_log_of_recovered_map};
 
@@ -130,7 +130,7 @@ pub(crate) async fn check_no_partitions(directory: &Path) -> Result<(), Explanat
 
 /// Refuses the directory of every host, because this build cannot recognise partitions. A service
 /// refuses the flags that lead here.
-#[cfg(not(feature = "standalone"))]
+#[cfg(not(feature = "partitions"))]
 #[expect(clippy::unused_async, reason = "the signature of the full check")]
 pub(crate) async fn check_no_partitions(directory: &Path) -> Result<(), Explanation> {
     let cause = format!("{} may belong to a host of partitions", directory.display());

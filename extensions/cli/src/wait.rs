@@ -17,7 +17,7 @@ use crate::cluster_state::ClusterState;
 use crate::console::print;
 use crate::failure::Failure;
 use crate::options::{Options, node_id};
-#[cfg(feature = "standalone")]
+#[cfg(feature = "partitions")]
 use crate::partitions::Readiness;
 use crate::text::printable;
 
@@ -45,13 +45,13 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let start = Instant::now();
     let mut shown = None;
-    #[cfg(feature = "standalone")]
+    #[cfg(feature = "partitions")]
     let mut partitions = Readiness::new(&options.cluster, endpoints, credentials);
     let has_problems = loop {
         let cluster = ClusterState::collect(endpoints, options, credentials).await;
         cluster.check_examinable(options)?;
         let obstacle = obstacle(&cluster, settings.id)?;
-        #[cfg(feature = "standalone")]
+        #[cfg(feature = "partitions")]
         let obstacle = match obstacle {
             None if cluster.is_partitioned == Some(true)
                 && options.group.is_none_or(|group| group == 0) =>

@@ -64,6 +64,7 @@ mod export;
 mod gossip;
 mod handle;
 mod host_disk;
+mod host_health;
 mod image;
 mod impediment;
 mod import;

@@ -20,6 +20,7 @@
 //! |---|---|
 //! | `program`, on by default | `Service`; includes `gateway` |
 //! | `gateway` | the JSON gateway |
+//! | `partitions` | `Service` on partitions and on transactional tables; includes `program` |
 //! | `tonic` | the module `grpc`, for a service's own server; includes `program` |
 //! | `tls`, on by default | TLS for all ports and commands; without it, the flags for TLS are refused |
 //! | `raft`, on by default; `multi-paxos`; `paxos` | that engine; at least one is needed |
@@ -45,15 +46,19 @@ mod json_text;
 mod member;
 #[cfg(feature = "program")]
 mod members;
+#[cfg(feature = "partitions")]
+mod partitioned;
 #[cfg(feature = "gateway")]
 mod read_level;
 mod servable;
 #[cfg(feature = "program")]
 mod service;
 pub mod settings;
+mod shape;
 mod state;
 #[cfg(feature = "program")]
 mod state_source;
+mod supervisor;
 
 #[cfg(feature = "gateway")]
 pub use axum;

@@ -5,31 +5,31 @@ use std::thread;
 use std::time::Duration;
 
 use futures::future::{join_all, select_all};
-use quorate::{Node, NodeId, Queryable, StateMachine};
+use quorate::NodeId;
 use quorate_program::Explanation;
 use quorate_program::life_cycle::{self, Daemon};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
+use crate::member::backend::{Backend, Start};
 use crate::member::jobs::Jobs;
-use crate::member::{BoundMember, Member};
+use crate::member::{BoundMember, RunningMember};
+use crate::supervisor::Supervisor;
 
-use crate::state::State;
-
-/// The members of a process. They stop together, so that a supervisor notices a failure.
-#[derive(Debug)]
-pub(crate) struct Members<S: StateMachine> {
-    state: State<S>,
-    running: Vec<Member<S>>,
+/// The members of a process. They stop together, so that a supervisor notices a failure. `N` is the
+/// handle that their jobs get.
+pub(crate) struct Members<N> {
+    state: Box<dyn Start<N>>,
+    running: Vec<RunningMember>,
     jobs: Jobs,
     /// Dropping a sender ends the thread of a member. `None` if the members share the caller's
     /// runtime.
     threads: Option<Vec<oneshot::Sender<()>>>,
 }
 
-impl<S: Queryable> Members<S> {
+impl<N> Members<N> {
     /// Creates members that run on the current runtime.
-    pub(crate) fn new(state: State<S>) -> Self {
+    pub(crate) fn new(state: Box<dyn Start<N>>) -> Self {
         Self {
             state,
             running: Vec::new(),
@@ -62,12 +62,13 @@ impl<S: Queryable> Members<S> {
     pub(crate) async fn start(
         &mut self,
         mut member: BoundMember,
-        open: impl FnOnce(&Node<S>, &mut Jobs) -> Result<(), Explanation>,
-    ) -> Result<Node<S>, Explanation> {
+        open: impl FnOnce(&N, &dyn Supervisor, &mut Jobs) -> Result<(), Explanation>,
+    ) -> Result<&dyn Backend, Explanation> {
         let runtime = self.runtime_for(member.placement().await?.id).await?;
         let jobs = &mut self.jobs;
-        let member = {
-            let mut start = Box::pin(member.start_with(&self.state, |node| open(node, jobs)));
+        let (_, member) = {
+            let open = |node: &N, supervisor: &dyn Supervisor| open(node, supervisor, jobs);
+            let mut start = Box::pin(member.start_with(&*self.state, open));
             // The tasks and the sockets belong to the runtime that is current when they are created.
             let start = poll_fn(|cx| {
                 let _context = runtime.enter();
@@ -75,9 +76,7 @@ impl<S: Queryable> Members<S> {
             });
             start.await?
         };
-        let node = member.node().clone();
-        self.running.push(member);
-        Ok(node)
+        Ok(&*self.running.push_mut(member).backend)
     }
 
     async fn runtime_for(&mut self, id: NodeId) -> Result<Handle, Explanation> {
@@ -104,15 +103,14 @@ impl<S: Queryable> Members<S> {
 }
 
 /// [`Members`] with the function that starts them.
-struct Process<S: StateMachine, F> {
-    members: Members<S>,
+struct Process<N, F> {
+    members: Members<N>,
     start: Option<F>,
 }
 
-impl<S, F> Daemon for Process<S, F>
+impl<N, F> Daemon for Process<N, F>
 where
-    S: StateMachine,
-    F: AsyncFnOnce(&mut Members<S>) -> Result<(), Explanation>,
+    F: AsyncFnOnce(&mut Members<N>) -> Result<(), Explanation>,
 {
     async fn start(&mut self) -> Result<(), Explanation> {
         match self.start.take() {
@@ -123,7 +121,7 @@ where
 
     async fn serve(&mut self) -> Result<(), Explanation> {
         let Members { running, jobs, .. } = &mut self.members;
-        let failures = running.iter().map(|member| Box::pin(member.failed()));
+        let failures = running.iter().map(|member| member.backend.failed());
         tokio::select! {
             // `stop` returns the cause.
             _ = select_all(failures) => Ok(()),
@@ -132,7 +130,8 @@ where
     }
 
     async fn prepare_stop(&mut self) {
-        join_all(self.members.running.iter().map(Member::prepare_stop)).await;
+        let running = self.members.running.iter();
+        join_all(running.map(|member| member.backend.prepare_stop())).await;
     }
 
     async fn stop(self) -> Result<(), Explanation> {
@@ -142,10 +141,12 @@ where
             threads,
             ..
         } = self.members;
-        let timeouts = running.iter().map(|member| drain_timeout(member.node()));
+        let timeouts = running
+            .iter()
+            .map(|member| drain_timeout(member.backend.supervisor()));
         jobs.stop(timeouts.max().unwrap_or_default()).await;
-        let stop = async |member: Member<S>| {
-            let context = format!("node {}", member.node().id());
+        let stop = async |member: RunningMember| {
+            let context = format!("node {}", member.backend.status().node);
             let stopped = member.stop().await;
             stopped.map_err(|error| error.with_context(context))
         };
@@ -155,7 +156,7 @@ where
     }
 }
 
-/// Returns the time that the jobs of `node` get at the stop. It lets a request in flight complete.
-pub(crate) fn drain_timeout<S: StateMachine>(node: &Node<S>) -> Duration {
-    node.request_timeout().saturating_mul(2)
+/// Returns the time that the jobs of a member get at the stop. It lets a request in flight complete.
+pub(crate) fn drain_timeout(supervisor: &dyn Supervisor) -> Duration {
+    supervisor.request_timeout().saturating_mul(2)
 }

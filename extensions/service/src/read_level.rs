@@ -23,3 +23,13 @@ pub(crate) fn parse(text: &str) -> Result<ReadLevel, String> {
         _ => Err(LEVELS.to_owned()),
     }
 }
+
+/// Refuses the levels that partitions lack. A weaker read in their place would break a guarantee.
+#[cfg(feature = "partitions")]
+pub(crate) fn check_for_partitions(level: ReadLevel) -> Result<(), quorate_program::Explanation> {
+    if matches!(level, ReadLevel::Linearizable) {
+        return Ok(());
+    }
+    let cause = "partitions have only the read level linearizable";
+    Err(quorate_program::Explanation::new(cause).with_remedy("leave out the level"))
+}

@@ -12,7 +12,24 @@ use quorate_program::Explanation;
 
 /// The subdirectories of a data directory with a state on disk.
 pub(crate) const LOG: &str = "log";
-const DATABASE: &str = "state";
+pub(crate) const DATABASE: &str = "state";
+/// The empty file beside the logs of a host with partitions. Without it, only the contents of group
+/// 0 would tell a host that has no replicas from a member of a single group.
+pub(crate) const PARTITIONS_MARK: &str = "PARTITIONS";
+
+/// Fails if the data directory `data` has a log elsewhere than in `expected`. A member that ignored
+/// its log would start without its votes and its entries.
+pub(crate) fn check_log_place(data: &Path, expected: &Path) -> Result<(), Explanation> {
+    match StoppedLog::locate(data) {
+        Some(found) if found != expected => Err(Explanation::new(format!(
+            "the log is in {}, but this service keeps it in {}",
+            found.display(),
+            expected.display()
+        ))
+        .with_remedy("correct --data, or move the files of the log")),
+        _ => Ok(()),
+    }
+}
 
 /// The way to open the state machine `S`, for a member or for a replay.
 ///
@@ -62,17 +79,17 @@ impl<S: StateMachine> State<S> {
     /// Opens the state of the member with the data directory `data`. A new database begins as a
     /// copy of the database in `initial`. This function blocks.
     pub(crate) fn open(&self, data: &Path, initial: Option<&Path>) -> Result<S, Explanation> {
-        // A member that ignored its log would start without its votes and its entries.
-        let expected = self.log_directory(data);
-        match StoppedLog::locate(data) {
-            Some(found) if found != expected => Err(Explanation::new(format!(
-                "the log is in {}, but this service keeps it in {}",
-                found.display(),
-                expected.display()
-            ))
-            .with_remedy("correct --data, or move the files of the log")),
-            _ => self.0.open(data, initial),
+        if StoppedLog::locate(data).is_some_and(|log| log.join(PARTITIONS_MARK).exists()) {
+            let cause = format!(
+                "{} belongs to a host of partitions, but this service runs a single group",
+                data.display()
+            );
+            return Err(Explanation::new(cause).with_remedy(
+                "correct --data, or run the program with partitions again; a backup of partitions can be restored only into partitions",
+            ));
         }
+        check_log_place(data, &self.log_directory(data))?;
+        self.0.open(data, initial)
     }
 
     /// Opens a replay. A state on disk creates its database in the missing or empty directory

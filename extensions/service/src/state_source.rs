@@ -6,22 +6,19 @@ use quorate_program::Explanation;
 
 use crate::state::State;
 
-/// A [`State`] that may depend on flags of the service.
-pub(crate) struct StateSource<S: StateMachine> {
+/// The way `T` to open a state, such as a [`State`], which may depend on flags of the service.
+pub(crate) struct StateSource<T> {
     pub(crate) is_on_disk: bool,
     /// Adds the flags to a command that opens the state.
     pub(crate) add_flags: fn(Command) -> Command,
-    read: Box<ReadState<S>>,
+    read: Box<ReadState<T>>,
 }
 
-type ReadState<S> = dyn Fn(&ArgMatches) -> Result<State<S>, clap::Error>;
+type ReadState<T> = dyn Fn(&ArgMatches) -> Result<T, clap::Error>;
 
-impl<S: StateMachine> StateSource<S> {
+impl<T> StateSource<T> {
     /// Creates the source of the state that `state` returns for the flags `A`.
-    pub(crate) fn with_flags<A: Args>(
-        is_on_disk: bool,
-        state: impl Fn(A) -> State<S> + 'static,
-    ) -> Self {
+    pub(crate) fn with_flags<A: Args>(is_on_disk: bool, state: impl Fn(A) -> T + 'static) -> Self {
         Self {
             is_on_disk,
             add_flags: add_service_flags::<A>,
@@ -30,12 +27,12 @@ impl<S: StateMachine> StateSource<S> {
     }
 
     /// Returns the state for the `matches` of a command that has the flags.
-    pub(crate) fn state(&self, matches: &ArgMatches) -> Result<State<S>, Explanation> {
+    pub(crate) fn state(&self, matches: &ArgMatches) -> Result<T, Explanation> {
         (self.read)(matches).map_err(Explanation::new)
     }
 }
 
-impl<S: StateMachine> From<State<S>> for StateSource<S> {
+impl<S: StateMachine> From<State<S>> for StateSource<State<S>> {
     fn from(state: State<S>) -> Self {
         Self {
             is_on_disk: state.is_on_disk(),

@@ -31,6 +31,8 @@
 //! [`StatusPageConfig::hosts`].
 
 mod config;
+#[cfg(feature = "partitions")]
+mod host_readiness;
 mod latency;
 mod members;
 mod metrics;

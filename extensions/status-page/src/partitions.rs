@@ -18,6 +18,7 @@ use tokio::net::ToSocketAddrs;
 use tokio::sync::Mutex;
 
 use crate::config::StatusPageConfig;
+use crate::host_readiness::HostReadiness;
 use crate::server::StatusPage;
 use crate::source::{
     Gauge, HealthFuture, MetricsFuture, PartitionsFuture, PartitionsSource, PartitionsState,
@@ -314,11 +315,26 @@ impl PartitionRow {
 /// The partitions of a host, with the last table.
 struct CachedPartitions<S: Partition> {
     partitions: Partitions<S>,
+    readiness: HostReadiness<S>,
     /// The last state, and the time of its collection.
     cached: Mutex<Option<(Instant, Arc<PartitionsState>)>>,
 }
 
+impl<S: Partition> CachedPartitions<S> {
+    fn start(partitions: &Partitions<S>) -> Box<Self> {
+        Box::new(Self {
+            partitions: partitions.clone(),
+            readiness: HostReadiness::start(partitions),
+            cached: Mutex::new(None),
+        })
+    }
+}
+
 impl<S: Partition> PartitionsSource for CachedPartitions<S> {
+    fn check_ready(&self) -> ReadFuture<'_> {
+        Box::pin(self.readiness.check())
+    }
+
     fn state(&self) -> PartitionsFuture<'_> {
         Box::pin(async {
             // Held during the collection, so that concurrent requests share it.
@@ -391,16 +407,29 @@ impl StatusPageConfig {
         address: impl ToSocketAddrs,
         partitions: &Partitions<S>,
     ) -> io::Result<StatusPage> {
-        let source = CachedPartitions {
-            partitions: partitions.clone(),
-            cached: Mutex::new(None),
-        };
         StatusPage::open_for_source(
             self,
             address,
             Arc::new(MapReplica(partitions.clone())),
-            Some(Box::new(source)),
+            Some(CachedPartitions::start(partitions)),
         )
         .await
+    }
+}
+
+impl StatusPage {
+    /// Turns a [waiting](StatusPageConfig::open_waiting) page into the page of a host, like
+    /// [`show`](Self::show).
+    ///
+    /// # Errors
+    /// As for [`show`](Self::show); another error outside a tokio runtime.
+    pub fn show_partitions<S: Partition>(
+        &mut self,
+        config: StatusPageConfig,
+        partitions: &Partitions<S>,
+    ) -> io::Result<()> {
+        tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
+        let source = Arc::new(MapReplica(partitions.clone()));
+        self.show_source(config, source, Some(CachedPartitions::start(partitions)))
     }
 }

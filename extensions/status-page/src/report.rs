@@ -158,10 +158,11 @@ impl Report {
         }
     }
 
-    /// Tells the page whether `/partitions.json` exists.
-    pub(crate) fn with_partitions(self, has_partitions: bool) -> Self {
+    /// Tells the page that `/partitions.json` exists. `ready` is the host's result of `/ready`.
+    pub(crate) fn with_partitions(self, ready: bool) -> Self {
         Self {
-            has_partitions,
+            has_partitions: true,
+            ready,
             ..self
         }
     }

@@ -51,6 +51,7 @@ pub(crate) struct Responder {
     config: StatusPageConfig,
     authenticator: Authenticator,
     cached_readiness: Mutex<Option<(Instant, Readiness)>>,
+    cached_host_readiness: Mutex<Option<(Instant, Result<(), String>)>>,
     cached_health: Mutex<Option<(Instant, Health)>>,
 }
 
@@ -66,6 +67,7 @@ impl Responder {
             config,
             authenticator: Authenticator::default(),
             cached_readiness: Mutex::new(None),
+            cached_host_readiness: Mutex::new(None),
             cached_health: Mutex::new(None),
         }
     }
@@ -97,8 +99,8 @@ impl Responder {
                 None => new_response(StatusCode::OK, TEXT, "ok\n"),
                 Some(cause) => unavailable(&format!("the node has stopped: {cause}")),
             },
-            "/ready" => match self.readiness().await {
-                Ok(_) => new_response(StatusCode::OK, TEXT, "ok\n"),
+            "/ready" => match self.check_ready().await {
+                Ok(()) => new_response(StatusCode::OK, TEXT, "ok\n"),
                 Err(reason) => unavailable(&reason),
             },
             "/metrics" => {
@@ -126,10 +128,12 @@ impl Responder {
                 } else {
                     Report::from_health
                 };
-                let report = new(&health, &self.source.status(), readiness, &self.config)
+                let mut report = new(&health, &self.source.status(), readiness, &self.config)
                     .with_leader_placement(self.source.leader_placement())
-                    .with_latencies(latencies)
-                    .with_partitions(self.partitions.is_some());
+                    .with_latencies(latencies);
+                if self.partitions.is_some() {
+                    report = report.with_partitions(self.check_ready().await.is_ok());
+                }
                 match serde_json::to_vec(&report) {
                     Ok(json) => new_response(StatusCode::OK, "application/json", json),
                     Err(error) => new_response(
@@ -166,6 +170,24 @@ impl Responder {
                 health
             }
         }
+    }
+
+    /// Returns the result of `/ready`. A host with partitions does not depend on the map's quorum.
+    async fn check_ready(&self) -> Result<(), String> {
+        let Some(partitions) = &self.partitions else {
+            return self.readiness().await.map(drop);
+        };
+        // Held during the check, so that concurrent requests share it.
+        let mut cached = self.cached_host_readiness.lock().await;
+        if let Some((_, result)) = cached.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
+            return result.clone();
+        }
+        let ready_max = self.config.ready_max;
+        let result = timeout(ready_max, partitions.check_ready()).await;
+        let result =
+            result.unwrap_or_else(|_| Err(format!("the host was not ready within {ready_max:?}")));
+        *cached = Some((Instant::now(), result.clone()));
+        result
     }
 
     /// Checks readiness with a linearizable read, unless the node is known to be stopped or

@@ -143,6 +143,16 @@ impl StatusPage {
         config: StatusPageConfig,
         node: Node<S, D>,
     ) -> io::Result<()> {
+        self.show_source(config, Arc::new(node), None)
+    }
+
+    /// Gives a waiting page the node behind `source`, and the `partitions` of a host.
+    pub(crate) fn show_source(
+        &mut self,
+        config: StatusPageConfig,
+        source: Arc<dyn StatusSource>,
+        partitions: Option<Box<dyn PartitionsSource>>,
+    ) -> io::Result<()> {
         config.check().map_err(invalid_input)?;
         let port = config.port(self.address);
         if config.password.is_some() {
@@ -151,10 +161,9 @@ impl StatusPage {
         let vacancy = self.vacancy.take().ok_or_else(|| {
             invalid_input("the page has a node already; open another page for this node")
         })?;
-        let source: Arc<dyn StatusSource> = Arc::new(node);
         let open_port = config.rule().condition(&port);
         self.check = open_port.and_then(|condition| source.report(condition));
-        let responder = Responder::new(source.clone(), None, config);
+        let responder = Responder::new(source.clone(), partitions, config);
         vacancy.responder.get_or_init(|| responder);
         let _ = vacancy.supervisor.send(source);
         Ok(())

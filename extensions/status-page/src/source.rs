@@ -30,6 +30,9 @@ pub(crate) type PartitionsFuture<'a> =
 pub(crate) trait PartitionsSource: Send + Sync + 'static {
     /// Returns the current state of the partitions, or the reason why it cannot be collected.
     fn state(&self) -> PartitionsFuture<'_>;
+
+    /// Fails with the reason why the host is not ready.
+    fn check_ready(&self) -> ReadFuture<'_>;
 }
 
 /// The responses about partitions.

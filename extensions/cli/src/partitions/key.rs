@@ -4,7 +4,7 @@ use quorate_partitions::Key;
 
 /// Parses hexadecimal digits if `is_hex`. Otherwise parses text, with the escapes that the table of
 /// partitions prints.
-pub(super) fn parse(text: &str, is_hex: bool) -> Result<Key, String> {
+pub fn parse(text: &str, is_hex: bool) -> Result<Key, String> {
     if is_hex {
         let digits = text.strip_prefix("0x").unwrap_or(text).as_bytes();
         let key: Option<Vec<u8>> = digits.chunks(2).map(hex_byte).collect();

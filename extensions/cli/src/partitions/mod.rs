@@ -15,6 +15,7 @@ use quorate_partitions::Error;
 use quorate_program::{Explain, Explanation};
 
 use self::cluster::Cluster;
+pub use self::key::parse as parse_key;
 pub(crate) use self::readiness::Readiness;
 pub(crate) use self::settings::Settings;
 use self::settings::{Action, Filter};

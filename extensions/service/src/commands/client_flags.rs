@@ -4,6 +4,10 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate::config::ClientConfig;
 use quorate::{Client, Queryable};
 use quorate_cli::internal::{Options, with_shared_flags};
+#[cfg(feature = "partitions")]
+use quorate_partitions::{Partition, RemoteConfig, RemotePartitions};
+#[cfg(feature = "partitions")]
+use quorate_program::Explain;
 use quorate_program::Explanation;
 
 /// The flags and the environment variables that the built-in commands have for the endpoints and
@@ -23,6 +27,20 @@ impl ClientFlags {
             credentials,
             config,
         ))
+    }
+
+    /// Reads the credentials, and connects to the hosts of partitions. For a table, pass the result
+    /// to `Table::remote`.
+    #[cfg(feature = "partitions")]
+    pub async fn connect_to_partitions<S: Partition>(
+        &self,
+        config: RemoteConfig,
+    ) -> Result<RemotePartitions<S>, Explanation> {
+        let Self(options) = self;
+        let builder = RemotePartitions::builder(options.cluster(), options.endpoints()?)
+            .credentials(options.read_credentials()?)
+            .config(config);
+        builder.connect().await.map_err(|error| error.explain())
     }
 }
 

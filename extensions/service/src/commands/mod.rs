@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `requests`, `input`, `keys` | `call` and `query` |
 //! | `log`, `entries` | `log`, and its sources |
+//! | `partitioned` | the commands of a service with partitions |
 //! | `replay` | `replay` and `rehearse` |
 //! | `setup`, `json`, `output`, `exit` | parse flags and values, print results, and report failures |
 
@@ -15,6 +16,8 @@ mod json;
 mod keys;
 mod log;
 mod output;
+#[cfg(feature = "partitions")]
+pub(crate) mod partitioned;
 mod replay;
 mod requests;
 mod setup;
@@ -31,11 +34,24 @@ use tokio::runtime::{Builder, Runtime};
 pub use self::client_flags::ClientFlags;
 use self::exit::Exit;
 use crate::servable::Servable;
+use crate::state::State;
 use crate::state_source::StateSource;
 
 /// Returns the subcommands. Each has the shared flags of `quorate` itself, because `serve` has flags
 /// with the same names and other meanings.
 pub(crate) fn subcommands(program: &str, is_on_disk: bool) -> Vec<Command> {
+    let mut commands = Vec::from(request_commands(program));
+    let with_listing = |command: Command| match command.get_name() {
+        "log" => log::with_listing(command, program),
+        _ => command,
+    };
+    commands.extend(service_commands().into_iter().map(with_listing));
+    commands.extend(replay::subcommands(is_on_disk));
+    commands
+}
+
+/// Returns `call` and `query`.
+fn request_commands(program: &str) -> [Command; 2] {
     let call = requests::CallFlags::augment_args(Command::new("call"))
         .about("Apply a command exactly once, and print its response as JSON")
         .after_help(format!(
@@ -47,38 +63,30 @@ pub(crate) fn subcommands(program: &str, is_on_disk: bool) -> Vec<Command> {
         .after_help(format!(
             "Examples:\n  {program} query Total\n  {program} query '{{\"Get\": \"key\"}}' --level stale:5s"
         ));
-    let mut commands = vec![with_shared_flags(call), with_shared_flags(query)];
-    let with_listing = |command: Command| match command.get_name() {
-        "log" => log::with_listing(command, program),
-        _ => command,
-    };
-    commands.extend(service_commands().into_iter().map(with_listing));
-    commands.extend(replay::subcommands(is_on_disk));
-    commands
+    [call, query].map(with_shared_flags)
 }
 
 /// Runs the subcommand `name` with its `matches`. `root` is the whole definition, for
 /// `completions`. Must be called outside a runtime.
 pub(crate) fn run<S: Servable>(
     program: &str,
-    state: &StateSource<S>,
+    state: &StateSource<State<S>>,
     root: Command,
     name: &str,
     matches: &ArgMatches,
 ) -> ExitCode {
-    set_program_name(program);
-    let result = runtime().and_then(|runtime| {
+    run_on_runtime(program, matches, |runtime| {
         match name {
-            "call" => requests::call::<S>(&runtime, matches)?,
-            "query" => requests::query::<S>(&runtime, matches)?,
+            "call" => requests::call::<S>(runtime, matches)?,
+            "query" => requests::query::<S>(runtime, matches)?,
             "log" if matches.subcommand().is_none() => {
-                log::list::<S>(&runtime, matches)?;
+                log::list::<S>(runtime, matches)?;
             }
-            "replay" => replay::replay(&runtime, &state.state(matches)?, matches)?,
-            "rehearse" => replay::rehearse(&runtime, &state.state(matches)?, matches)?,
+            "replay" => replay::replay(runtime, &state.state(matches)?, matches)?,
+            "rehearse" => replay::rehearse(runtime, &state.state(matches)?, matches)?,
             _ => {
                 return Ok(run_untyped(
-                    &runtime,
+                    runtime,
                     state.is_on_disk,
                     ServiceSignature::of::<S>(),
                     root,
@@ -88,7 +96,17 @@ pub(crate) fn run<S: Servable>(
             }
         }
         Ok(ExitCode::SUCCESS)
-    });
+    })
+}
+
+/// Runs the `command` with these `matches`, and reports its failure.
+fn run_on_runtime(
+    program: &str,
+    matches: &ArgMatches,
+    command: impl FnOnce(&Runtime) -> Result<ExitCode, Exit>,
+) -> ExitCode {
+    set_program_name(program);
+    let result = runtime().and_then(|runtime| command(&runtime));
     // `rehearse` has no such flag.
     let is_json = matches!(matches.try_get_one("json"), Ok(Some(true)));
     result.unwrap_or_else(|exit| exit.report(is_json))

@@ -27,32 +27,35 @@ use crate::servable::Servable;
 /// Time to wait for the end of the session, which otherwise expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The remedy for the unknown outcome of a call without an idempotency key.
+pub(super) const DO_NOT_REPEAT: &str = "do not send this command again, because it may still take effect, even after a query; give future calls an --idempotency-key, which makes retries safe";
+
 #[derive(Args)]
 pub(super) struct CallFlags {
     /// The command. A string or a variant without fields needs no quotes. By default, and with -,
     /// standard input has the commands, and each begins on a new line
     #[arg(value_name = "JSON", allow_negative_numbers = true)]
-    command: Option<String>,
+    pub(super) command: Option<String>,
     /// A unique name for this call, such as a UUID. For 1 hour, a call with the same key and the
     /// same commands applies none of them again
     #[arg(long, value_name = "KEY", value_parser = Keys::parse)]
-    idempotency_key: Option<Keys>,
+    pub(super) idempotency_key: Option<Keys>,
     /// The time after which a command fails, including its retries; 30s by default
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
-    timeout: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
 }
 
 #[derive(Args)]
 pub(super) struct QueryFlags {
     /// The query; null by default. A string or a variant without fields needs no quotes
     #[arg(value_name = "JSON", allow_negative_numbers = true)]
-    query: Option<String>,
+    pub(super) query: Option<String>,
     /// The consistency of the answer: linearizable, lease, stale:DURATION or at-least:INDEX
     #[arg(long, default_value = "linearizable", value_parser = read_level::parse)]
-    level: ReadLevel,
+    pub(super) level: ReadLevel,
     /// The time after which the query fails, including its retries; 30s by default
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds)]
-    timeout: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
 }
 
 /// Runs `call`.
@@ -126,7 +129,7 @@ type Apply<'a> = dyn FnMut(&str) -> Result<String, Exit> + 'a;
 
 /// Applies `argument`, or else the commands of standard input in their order, and prints the responses.
 /// Stops at the first failure.
-fn for_each_command(argument: Option<&str>, apply: &mut Apply<'_>) -> Result<(), Exit> {
+pub(super) fn for_each_command(argument: Option<&str>, apply: &mut Apply<'_>) -> Result<(), Exit> {
     let mut output = Output::new();
     let mut apply_and_print = |text: &str| {
         let response = apply(text)?;
@@ -173,7 +176,7 @@ fn at_line(mut exit: Exit, number: u64, has_applied: bool) -> Exit {
 
 /// Returns `response` as JSON, or else its `Debug` output as a JSON string. A failure would invite a
 /// repetition of the command.
-fn encode_response<R: SerdePayload + Debug>(response: &R) -> String {
+pub(super) fn encode_response<R: SerdePayload + Debug>(response: &R) -> String {
     json::encode(response).unwrap_or_else(|error| {
         let warning = format!(
             "warning: the command was applied; its response is printed as a string, because JSON cannot represent it: {error}"
@@ -211,7 +214,7 @@ fn of_command(error: &KeyedError, has_key: bool, why_no_leader: Option<String>) 
     } else if has_key {
         "repeat the call with the same --idempotency-key and the same input, within 1 hour of the first call"
     } else {
-        "do not send this command again, because it may still take effect, even after a query; give future calls an --idempotency-key, which makes retries safe"
+        DO_NOT_REPEAT
     };
     Exit::new(Code::OutcomeUnknown, explanation.with_remedy(remedy))
 }

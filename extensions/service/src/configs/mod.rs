@@ -8,6 +8,8 @@ use std::ops::RangeInclusive;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
+#[cfg(feature = "partitions")]
+use quorate::config::HostConfig;
 #[cfg(feature = "multi-paxos")]
 use quorate::config::MultiPaxosConfig;
 #[cfg(feature = "paxos")]
@@ -19,11 +21,16 @@ use quorate::config::{
 };
 use quorate_discovery::DiscoveryConfig;
 use quorate_options::OptionField;
+#[cfg(feature = "partitions")]
+use quorate_partitions::{PartitionsConfig, PlannerConfig};
 use quorate_program::Explanation;
 use quorate_program::memory_limit_bytes;
 use quorate_status_page::StatusPageConfig;
+#[cfg(feature = "partitions")]
+use quorate_transactions::TableConfig;
 
 use self::value::as_value;
+use crate::shape::Shape;
 
 /// The options of all parts of a member.
 ///
@@ -32,7 +39,7 @@ use self::value::as_value;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Configs {
-    /// The options of the node.
+    /// The options of the node, or of each replica of a host.
     pub node: NodeConfig,
     /// The options of the log.
     pub log: FileLogConfig,
@@ -55,6 +62,15 @@ pub struct Configs {
     /// The options of leaderless Paxos.
     #[cfg(feature = "paxos")]
     pub paxos: PaxosConfig,
+    /// The limits that all replicas of a host with partitions share.
+    #[cfg(feature = "partitions")]
+    pub host: HostConfig,
+    /// The options of partitions. The flags of the planner begin with `--planner.`.
+    #[cfg(feature = "partitions")]
+    pub partitions: PartitionsConfig,
+    /// The options of a transactional table.
+    #[cfg(feature = "partitions")]
+    pub table: TableConfig,
 }
 
 /// The library's defaults, with the limits of the client port lowered to the process's memory.
@@ -74,17 +90,24 @@ impl Default for Configs {
             multi_paxos: MultiPaxosConfig::default(),
             #[cfg(feature = "paxos")]
             paxos: PaxosConfig::default(),
+            #[cfg(feature = "partitions")]
+            host: HostConfig::default(),
+            #[cfg(feature = "partitions")]
+            partitions: PartitionsConfig::default(),
+            #[cfg(feature = "partitions")]
+            table: TableConfig::default(),
         }
     }
 }
 
 /// The options that get no flag, because another flag sets them, or because they are not for
 /// operators.
-const WITHOUT_FLAG: [&str; 21] = [
+const WITHOUT_FLAG: [&str; 22] = [
     "node.seed",
     "node.rejoin-if-empty",
     "log.inline",
     "raft.priority",
+    "table.seed",
     "status-page.password-option",
     "status-page.admin-command",
     "status-page.insecure",
@@ -105,49 +128,77 @@ const WITHOUT_FLAG: [&str; 21] = [
 ];
 
 impl Configs {
-    /// Returns a flag for each option. The help shows the values of `self` as the defaults.
+    /// Returns a flag for each option of a single group. The help shows the values of `self` as the
+    /// defaults.
     pub fn flags(&self) -> Vec<Arg> {
+        self.flags_of(Shape::Group)
+    }
+
+    /// Returns a flag for each option that applies to `shape`.
+    pub(crate) fn flags_of(&self, shape: Shape) -> Vec<Arg> {
         let mut configs = self.clone();
-        let sections = configs.sections().into_iter();
+        let sections = SECTIONS.iter().filter(|(name, _)| applies(name, shape));
         sections
-            .flat_map(|(name, section)| section.flags(name))
+            .flat_map(|(name, section)| section(&mut configs).flags(name))
             .collect()
     }
 
     /// Sets the options whose [flags](Self::flags) are in `matches`.
     pub fn read(&mut self, matches: &ArgMatches) {
-        for (name, section) in self.sections() {
-            section.read(name, matches);
+        for (name, section) in SECTIONS {
+            section(self).read(name, matches);
         }
     }
 
     /// Checks the options against their ranges and against each other.
     pub(crate) fn check(&self) -> Result<(), Explanation> {
-        for (name, section) in self.clone().sections() {
-            section.check_all().map_err(|error| {
+        let mut configs = self.clone();
+        for (name, section) in SECTIONS {
+            section(&mut configs).check_all().map_err(|error| {
                 let flag = flag_name(name, error.option);
                 Explanation::new(format!("--{flag} {}", error.problem))
             })?;
         }
         Ok(())
     }
+}
 
-    fn sections(&mut self) -> Vec<(&'static str, &mut dyn Section)> {
-        vec![
-            ("node", &mut self.node),
-            ("log", &mut self.log),
-            ("transport", &mut self.transport),
-            ("client-port", &mut self.client_port),
-            ("status-page", &mut self.status_page),
-            ("archiver", &mut self.archiver),
-            ("discovery", &mut self.discovery),
-            #[cfg(feature = "raft")]
-            ("raft", &mut self.raft),
-            #[cfg(feature = "multi-paxos")]
-            ("multi-paxos", &mut self.multi_paxos),
-            #[cfg(feature = "paxos")]
-            ("paxos", &mut self.paxos),
-        ]
+type SelectSection = fn(&mut Configs) -> &mut dyn Section;
+
+/// The fields of [`Configs`], each with the prefix of its flags.
+const SECTIONS: &[(&str, SelectSection)] = &[
+    ("node", |it| &mut it.node),
+    ("log", |it| &mut it.log),
+    ("transport", |it| &mut it.transport),
+    ("client-port", |it| &mut it.client_port),
+    ("status-page", |it| &mut it.status_page),
+    ("archiver", |it| &mut it.archiver),
+    ("discovery", |it| &mut it.discovery),
+    #[cfg(feature = "partitions")]
+    ("host", |it| &mut it.host),
+    // The check of the partitions includes the planner, but would name another flag.
+    #[cfg(feature = "partitions")]
+    ("planner", |it| &mut it.partitions.planner),
+    #[cfg(feature = "partitions")]
+    ("partitions", |it| &mut it.partitions),
+    #[cfg(feature = "partitions")]
+    ("table", |it| &mut it.table),
+    #[cfg(feature = "raft")]
+    ("raft", |it| &mut it.raft),
+    #[cfg(feature = "multi-paxos")]
+    ("multi-paxos", |it| &mut it.multi_paxos),
+    #[cfg(feature = "paxos")]
+    ("paxos", |it| &mut it.paxos),
+];
+
+/// Returns whether the options of `section` have an effect on `shape`.
+fn applies(section: &str, shape: Shape) -> bool {
+    match section {
+        "archiver" | "discovery" => shape == Shape::Group,
+        "host" | "planner" | "partitions" => shape != Shape::Group,
+        #[cfg(feature = "partitions")]
+        "table" => shape == Shape::Table,
+        _ => true,
     }
 }
 
@@ -191,6 +242,8 @@ options!(RaftConfig);
 options!(MultiPaxosConfig);
 #[cfg(feature = "paxos")]
 options!(PaxosConfig);
+#[cfg(feature = "partitions")]
+options!(HostConfig, PartitionsConfig, PlannerConfig, TableConfig);
 
 /// A field of [`Configs`], whatever its type. `section` is the prefix of its flags.
 trait Section {

@@ -20,7 +20,7 @@ const CAUSE_END_BYTES: usize = 1024;
 pub(super) const UNSAFE_TO_REPEAT: StatusCode = StatusCode::FAILED_DEPENDENCY;
 
 /// An error response of the gateway. A handler of the service can return this type, and use `?` on
-/// the results of its node.
+/// the results of its node, its partitions or its table.
 ///
 /// ```json
 /// {"error":{"cause":"the disk is full","code":"storage_full","may_have_happened":false,"remedy":"make room and try again"}}
@@ -106,7 +106,11 @@ impl GatewayError {
             .with_remedy("see the log of the member")
     }
 
-    fn explained(status: StatusCode, code: &'static str, explanation: Explanation) -> Self {
+    pub(super) fn explained(
+        status: StatusCode,
+        code: &'static str,
+        explanation: Explanation,
+    ) -> Self {
         Self {
             remedy: explanation.remedy,
             ..Self::new(status, code, explanation.cause)

@@ -6,6 +6,8 @@
 //! | `POST /v1/queries?level=LEVEL` | `Read` | a query |
 //! | `GET /v1/changes?from=CURSOR` | `Read` | |
 //!
+//! Partitions route a request by its keys. They have only the level `linearizable`, and no change stream.
+//!
 //! `docs/service.md` describes the responses and the errors. The query `()` needs no body. Requests
 //! from web pages of another origin are refused. A reload of secrets affects the next request, and
 //! a reload of certificates affects the next connection. Neither reload ends a stream.
@@ -40,6 +42,8 @@ mod idempotency;
 mod json;
 #[cfg(feature = "program")]
 pub(crate) mod own_listener;
+#[cfg(feature = "partitions")]
+pub(crate) mod partitioned;
 mod requests;
 mod response;
 mod routes;
@@ -51,13 +55,13 @@ mod upload;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::Router;
 use futures::FutureExt;
 use quorate::Node;
 use quorate::client::ClientAccess;
 use quorate::config::ClientListenerConfig;
-use quorate::health::HealthCheckGuard;
 use quorate_net::internal::{PortTask, ResponseBudget};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -68,6 +72,7 @@ pub use self::error::GatewayError;
 pub use self::idempotency::idempotency_key;
 use self::server::Server;
 use crate::Servable;
+use crate::supervisor::{CheckGuard, Supervisor};
 
 /// The name of the port in log lines.
 const PORT: &str = "the gateway";
@@ -83,7 +88,7 @@ pub struct Gateway {
     stopped: oneshot::Receiver<()>,
     accepting: PortTask,
     /// Reports a gateway that is open by choice.
-    _check: Option<HealthCheckGuard>,
+    _check: Option<CheckGuard>,
 }
 
 impl Gateway {
@@ -109,23 +114,38 @@ impl Gateway {
         routes: Router,
         hosts: Vec<String>,
     ) -> io::Result<Self> {
+        let built_in = |limits: &_, responses| routes_of_node(&node, limits, responses);
+        Self::open(listener, &node, &built_in, access, &limits, routes, hosts)
+    }
+
+    /// Serves a node or a host like [`serve`](Self::serve). `built_in` returns the gateway's routes.
+    pub(crate) fn open(
+        listener: TcpListener,
+        node: &dyn Supervisor,
+        built_in: &dyn Fn(&ClientListenerConfig, ResponseBudget) -> Router,
+        access: ClientAccess,
+        limits: &ClientListenerConfig,
+        routes: Router,
+        hosts: Vec<String>,
+    ) -> io::Result<Self> {
         limits
             .check()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let runtime = Handle::try_current().map_err(io::Error::other)?;
         let address = listener.local_addr()?;
         let responses = ResponseBudget::new(limits.answers_bytes_max);
-        let built_in = requests::routes(node.clone(), responses.clone())
-            .merge(changes::routes(node.clone(), &limits));
+        let built_in = built_in(limits, responses.clone());
         let routes = routes::combine(built_in, routes, responses)?;
         let access = Access::new(access, hosts);
         let check = access.admit_port(address)?.map(|condition| {
-            node.add_health_check(move |findings| findings.conditions.push(condition.clone()))
+            node.add_health_check(Arc::new(move |findings| {
+                findings.conditions.push(condition.clone())
+            }))
         });
         let server = Server::new(
             routes,
             access,
-            &limits,
+            limits,
             node.command_bytes_max(),
             node.request_timeout(),
         );
@@ -138,7 +158,7 @@ impl Gateway {
             address,
             stop,
             stopped,
-            accepting: PortTask::spawn(&runtime, node.supervise("its gateway", accepting)),
+            accepting: PortTask::spawn(&runtime, node.supervise("its gateway", accepting.boxed())),
             _check: check,
         })
     }
@@ -155,4 +175,14 @@ impl Gateway {
         let _ = self.stopped.await;
         self.accepting.close().await;
     }
+}
+
+/// Returns the gateway's routes for a single group.
+pub(crate) fn routes_of_node<S: Servable>(
+    node: &Node<S>,
+    limits: &ClientListenerConfig,
+    responses: ResponseBudget,
+) -> Router {
+    requests::routes(requests::OnNode::new(node.clone()), responses)
+        .merge(changes::routes(node.clone(), limits))
 }

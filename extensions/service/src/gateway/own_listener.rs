@@ -15,7 +15,6 @@ use futures::Stream;
 use futures::stream::poll_fn;
 use quorate::client::{ClientAccess, Permission, enable_keepalive};
 use quorate::config::ClientListenerConfig;
-use quorate::{Node, StateMachine};
 use quorate_net::http::{Closing, serve_port};
 use quorate_net::internal::{AcceptLoop, Admission, Changes, ConnectionLimit, Grant, Guarded};
 use quorate_net::{ByteStream, Socket};
@@ -29,6 +28,7 @@ use super::error::GatewayError;
 use super::server::PENDING_CONNECTIONS_MIN;
 use crate::member::jobs::Stopping;
 use crate::members::drain_timeout;
+use crate::supervisor::Supervisor;
 
 /// The settings of a member that the gateway and the service's own servers share.
 #[derive(Clone, Debug)]
@@ -51,11 +51,11 @@ pub struct OwnListener {
 }
 
 impl OwnListener {
-    pub(crate) fn new<S: StateMachine>(
+    pub(crate) fn new(
         flag: &'static str,
         tcp: TcpListener,
         settings: PortSettings,
-        node: &Node<S>,
+        node: &dyn Supervisor,
         stopping: &Stopping,
         is_open: oneshot::Sender<()>,
     ) -> Self {

@@ -13,7 +13,7 @@ use quorate::internal::{
 };
 use quorate::machine::{Index, SerdePayload};
 use quorate::runtime::{IdempotencyKey, KeyedError};
-use quorate::{Error, Node, ReadLevel};
+use quorate::{Error, Node, Queryable, ReadLevel, StateMachine};
 use quorate_net::internal::{LoadShedder, ResponseBudget};
 use serde::{Deserialize, Serialize};
 
@@ -24,11 +24,107 @@ use super::{json, response};
 use crate::json_text::with_fingerprints;
 use crate::{Servable, read_level};
 
+/// The remedy for the unknown outcome of a command without an idempotency key.
+pub(super) const DO_NOT_REPEAT: &str = "do not send the command again, because it may still take effect, even after a read; give each command an Idempotency-Key, which makes retries safe";
+
+/// The node or the partitions that execute the requests of both routes.
+pub(super) trait Target: Send + Sync + 'static {
+    type State: Servable;
+
+    /// Proposes `command`, which was parsed from `body`. An error is the response to the request.
+    fn command(
+        &self,
+        key: Option<IdempotencyKey>,
+        body: Bytes,
+        command: CommandOf<Self>,
+    ) -> impl Future<Output = Result<Applied<ResponseOf<Self>>, Failed>> + Send;
+
+    /// Runs `query`, whose decoded size is `decoded_bytes`, and returns the line with its answer.
+    fn query(
+        &self,
+        level: ReadLevel,
+        query: <Self::State as Queryable>::Query,
+        decoded_bytes: usize,
+        responses: ResponseBudget,
+    ) -> impl Future<Output = Result<Bytes, GatewayError>> + Send;
+}
+
+type CommandOf<T> = <<T as Target>::State as StateMachine>::Command;
+type ResponseOf<T> = <<T as Target>::State as StateMachine>::Response;
+
+/// The response to a command that has not returned its own response.
+pub(super) type Failed = Box<Result<Response, GatewayError>>;
+
 /// The state of both routes.
-struct Requests<S: Servable> {
+struct Requests<T> {
+    target: T,
+    responses: ResponseBudget,
+}
+
+/// The node of a single group.
+pub(super) struct OnNode<S: Servable> {
     node: Node<S>,
     shedder: LoadShedder,
-    responses: ResponseBudget,
+}
+
+impl<S: Servable> OnNode<S> {
+    pub(super) fn new(node: Node<S>) -> Self {
+        Self {
+            shedder: LoadShedder::new(node.request_timeout()),
+            node,
+        }
+    }
+}
+
+impl<S: Servable> Target for OnNode<S> {
+    type State = S;
+
+    async fn command(
+        &self,
+        key: Option<IdempotencyKey>,
+        body: Bytes,
+        command: S::Command,
+    ) -> Result<Applied<S::Response>, Failed> {
+        let has_key = key.is_some();
+        let bytes = body.len();
+        let keyed = key.map(|key| (key, body));
+        let propose = || propose(&self.node, keyed, command);
+        match self.shedder.run(bytes, propose).await {
+            Ok(proposed) => proposed.map_err(|error| command_failure(error, has_key).into()),
+            Err(busy) => Err(Err(busy.into()).into()),
+        }
+    }
+
+    async fn query(
+        &self,
+        level: ReadLevel,
+        query: S::Query,
+        decoded_bytes: usize,
+        responses: ResponseBudget,
+    ) -> Result<Bytes, GatewayError> {
+        let permit = self.node.reserve_decoded(decoded_bytes)?;
+        // The node runs all waiting queries back to back. If this task reserved the budget, all
+        // their answers would be in memory before the first reservation.
+        let evaluate = move |state: &S, query| {
+            let _permit = permit;
+            let answer = caught(|| state.query(query))
+                .map_err(|message| GatewayError::panicked("a query", &message))?;
+            answer_line(&answer, &responses)
+        };
+        self.node.query_with(level, query, evaluate).await?
+    }
+}
+
+/// Returns the line with `answer`, which has its share of the budget.
+pub(super) fn answer_line(
+    answer: &impl SerdePayload,
+    responses: &ResponseBudget,
+) -> Result<Bytes, GatewayError> {
+    let answer = answer.as_serde();
+    response::reserve(
+        json::to_line(&Answered { answer }, "the answer")?,
+        responses,
+    )
 }
 
 /// A command has no parameters. Ignoring `?idempotency_key=` would apply a retry twice.
@@ -44,11 +140,13 @@ struct QueryParameters {
 
 /// The result of a command that was applied.
 #[derive(Serialize)]
-struct Applied<R> {
-    response: R,
-    index: u64,
+pub(super) struct Applied<R> {
+    pub(super) response: R,
+    /// Absent on partitions, whose indexes no read can name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) index: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    replayed: bool,
+    pub(super) replayed: bool,
 }
 
 #[derive(Serialize)]
@@ -56,41 +154,33 @@ struct Answered<A> {
     answer: A,
 }
 
-pub(super) fn routes<S: Servable>(node: Node<S>, responses: ResponseBudget) -> Router {
-    let requests = Requests {
-        shedder: LoadShedder::new(node.request_timeout()),
-        node,
-        responses,
-    };
+pub(super) fn routes<T: Target>(target: T, responses: ResponseBudget) -> Router {
+    let requests = Requests { target, responses };
     Router::new()
-        .route(COMMANDS, post(command::<S>))
-        .route(QUERIES, post(query::<S>))
+        .route(COMMANDS, post(command::<T>))
+        .route(QUERIES, post(query::<T>))
         .with_state(Arc::new(requests))
 }
 
-async fn command<S: Servable>(
-    State(requests): State<Arc<Requests<S>>>,
+async fn command<T: Target>(
+    State(requests): State<Arc<Requests<T>>>,
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, GatewayError> {
     let Query(CommandParameters {}) = Query::try_from_uri(&uri)?;
     let key = idempotency_key(&headers)?;
-    let has_key = key.is_some();
-    let command = S::Command::from_serde(json::parse(&body, "command")?);
-    if is_internal_command::<S>(&command) {
+    let command = CommandOf::<T>::from_serde(json::parse(&body, "command")?);
+    if is_internal_command::<T::State>(&command) {
         return Err(GatewayError::new(
             StatusCode::FORBIDDEN,
             "internal_command",
             INTERNAL_COMMAND,
         ));
     }
-    let bytes = body.len();
-    let keyed = key.map(|key| (key, body));
-    let propose = || propose(&requests.node, keyed, command);
-    let applied = match requests.shedder.run(bytes, propose).await? {
+    let applied = match requests.target.command(key, body, command).await {
         Ok(applied) => applied,
-        Err(error) => return command_failure(error, has_key),
+        Err(failed) => return *failed,
     };
     let shown = Applied {
         response: applied.response.as_serde(),
@@ -101,9 +191,7 @@ async fn command<S: Servable>(
         .and_then(|line| response::reserve(line, &requests.responses));
     Ok(match line {
         Ok(line) => json_response(StatusCode::OK, line),
-        Err(error) => {
-            response::without_response(StatusCode::OK, Some(Index(applied.index)), &error)
-        }
+        Err(error) => response::without_response(StatusCode::OK, applied.index.map(Index), &error),
     })
 }
 
@@ -118,7 +206,7 @@ async fn propose<S: Servable>(
         let (index, response) = proposed.map_err(KeyedError::Request)?;
         return Ok(Applied {
             response,
-            index: index.0,
+            index: Some(index.0),
             replayed: false,
         });
     };
@@ -133,7 +221,7 @@ async fn propose<S: Servable>(
     let keyed = keyed?;
     Ok(Applied {
         response: keyed.response,
-        index: keyed.index.0,
+        index: Some(keyed.index.0),
         replayed: keyed.is_replayed,
     })
 }
@@ -173,9 +261,7 @@ pub(super) fn command_failure(error: KeyedError, has_key: bool) -> Result<Respon
                     "send the request again with the same Idempotency-Key, to any member",
                 )
             } else {
-                GatewayError::from(error).with_remedy(
-                    "do not send the command again, because it may still take effect, even after a read; give each command an Idempotency-Key, which makes retries safe",
-                )
+                GatewayError::from(error).with_remedy(DO_NOT_REPEAT)
             })
         }
         KeyedError::KeyReused => Err(GatewayError::from(error).with_remedy(
@@ -185,8 +271,8 @@ pub(super) fn command_failure(error: KeyedError, has_key: bool) -> Result<Respon
     }
 }
 
-async fn query<S: Servable>(
-    State(requests): State<Arc<Requests<S>>>,
+async fn query<T: Target>(
+    State(requests): State<Arc<Requests<T>>>,
     uri: Uri,
     body: Bytes,
 ) -> Result<Response, GatewayError> {
@@ -198,22 +284,12 @@ async fn query<S: Servable>(
         parsed => parsed,
     };
     let (query, decoded_bytes) = query?;
-    let query = S::Query::from_serde(query);
-    let permit = requests.node.reserve_decoded(decoded_bytes)?;
+    let query = SerdePayload::from_serde(query);
     let responses = requests.responses.clone();
-    // The node runs all waiting queries back to back. If this task reserved the budget, all their
-    // answers would be in memory before the first reservation.
-    let evaluate = move |state: &S, query| {
-        let _permit = permit;
-        let answer = caught(|| state.query(query))
-            .map_err(|message| GatewayError::panicked("a query", &message))?;
-        let answer = answer.as_serde();
-        response::reserve(
-            json::to_line(&Answered { answer }, "the answer")?,
-            &responses,
-        )
-    };
-    let line = requests.node.query_with(level, query, evaluate).await??;
+    let line = requests
+        .target
+        .query(level, query, decoded_bytes, responses)
+        .await?;
     Ok(json_response(StatusCode::OK, line))
 }
 

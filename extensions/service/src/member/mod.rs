@@ -5,6 +5,7 @@
 //! port for the other members, and [`BoundMember::start`] starts the node and its listeners.
 
 mod archive;
+pub(crate) mod backend;
 mod cluster_name;
 mod common_options;
 mod discovery;
@@ -17,21 +18,18 @@ mod page;
 pub(crate) mod peer;
 mod ports;
 mod setup;
+mod single_group;
 mod waiting;
 
 use std::fmt;
-use std::path::Path;
-use std::time::Duration;
+use std::sync::Arc;
 
-use quorate::health::HealthCheckGuard;
-use quorate::{ClientListener, FileLog, Node, Queryable, StartError, StateMachine, Tcp};
+use quorate::{ClientListener, Node, Queryable, StateMachine};
 use quorate_discovery::Discovery;
 use quorate_program::Explanation;
 use quorate_status_page::StatusPage;
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
-use self::archive::MemberArchiver;
+use self::backend::{Backend, Start};
 pub use self::common_options::CommonOptions;
 pub use self::discovery::DiscoveryOptions;
 pub use self::exposure_options::ExposureOptions;
@@ -41,20 +39,21 @@ pub use self::peer::Peer;
 use self::setup::PeerPort;
 pub use self::setup::{BoundMember, MemberSetup, Placement};
 use self::waiting::Waiting;
-use crate::engine::Engine;
 use crate::state::State;
-
-/// Time that clients get to receive their last responses after the node has stopped.
-const DRAIN_TIME: Duration = Duration::from_millis(100);
+use crate::supervisor::{CheckGuard, Supervisor};
 
 /// A running member. Its ports close when it is dropped; [`stop`](Self::stop) it instead.
 pub struct Member<S: StateMachine> {
     node: Node<S>,
-    discovery: Option<Discovery>,
-    archiver: Option<MemberArchiver>,
+    running: RunningMember,
+}
+
+/// A node or a host with its ports, without the type of its state machine.
+pub(crate) struct RunningMember {
+    pub(crate) backend: Box<dyn Backend>,
     clients: Option<ClientListener>,
-    _pages: Vec<StatusPage>,
-    _credentials_check: HealthCheckGuard,
+    pages: Vec<StatusPage>,
+    _credentials_check: CheckGuard,
 }
 
 impl BoundMember {
@@ -64,21 +63,22 @@ impl BoundMember {
     /// Reading a long log takes place on another thread. The log survives an exit at any point, so
     /// a program that drops this future may exit without waiting for that thread.
     pub async fn start<S: Queryable>(self, state: &State<S>) -> Result<Member<S>, Explanation> {
-        Box::pin(self.start_with(state, |_| Ok(()))).await
+        let (node, running) = Box::pin(self.start_with(state, |_, _| Ok(()))).await?;
+        Ok(Member { node, running })
     }
 
     /// Starts the member like [`start`](Self::start). `open_own_ports` opens the further ports of
     /// the program, before `/ready` can pass.
-    pub(crate) async fn start_with<S: Queryable>(
+    pub(crate) async fn start_with<N>(
         mut self,
-        state: &State<S>,
-        open_own_ports: impl FnOnce(&Node<S>) -> Result<(), Explanation>,
-    ) -> Result<Member<S>, Explanation> {
+        state: &dyn Start<N>,
+        open_own_ports: impl FnOnce(&N, &dyn Supervisor) -> Result<(), Explanation>,
+    ) -> Result<(N, RunningMember), Explanation> {
         let placement = self.placement().await?;
         let Self {
             setup,
             peer_port,
-            waiting,
+            mut waiting,
             open_ports,
             ..
         } = self;
@@ -89,80 +89,91 @@ impl BoundMember {
                 (transport, Some(discovery))
             }
         };
-        let node = start_node(&setup, placement, transport, state).await?;
+        let transport = transport
+            .with_config(setup.configs.transport.clone())
+            .insecure(setup.options.exposure.insecure);
+        let transport = setup.credentials.secure(transport);
+        let (node, backend) = state.start(&setup, placement, transport).await?;
         let check_credentials = setup.credentials.health_check();
-        let credentials_check = node.add_health_check(move |findings| {
-            check_credentials(findings);
-            findings.conditions.extend_from_slice(&open_ports);
-        });
-        let mut member = Member {
-            node,
-            discovery,
-            archiver: None,
+        let credentials_check = backend
+            .supervisor()
+            .add_health_check(Arc::new(move |findings| {
+                check_credentials(findings);
+                findings.conditions.extend_from_slice(&open_ports);
+            }));
+        let mut member = RunningMember {
+            backend,
             clients: None,
-            _pages: Vec::new(),
+            pages: Vec::new(),
             _credentials_check: credentials_check,
         };
-        match member.open_listeners(setup, waiting, open_own_ports).await {
-            Ok(()) => Ok(member),
+        let opened = async {
+            member.open_client_port(&setup, &mut waiting).await?;
+            open_own_ports(&node, member.backend.supervisor())?;
+            // The pages come after all ports for clients, because `/ready` passes from then on.
+            member
+                .open_pages(&setup, waiting, discovery.clone())
+                .await?;
+            let archive = setup.options.archive.as_deref();
+            let archive = archive.map(|directory| (directory, setup.configs.archiver.clone()));
+            member.backend.start_followers(archive, discovery).await
+        };
+        match opened.await {
+            Ok(()) => Ok((node, member)),
             Err(error) => {
-                member.node.shutdown().await;
+                let _ = member.stop().await;
                 Err(error)
             }
         }
     }
 }
 
-impl<S: Queryable> Member<S> {
-    #[allow(
-        clippy::used_underscore_binding,
-        reason = "the field only keeps the ports open"
-    )]
-    async fn open_listeners(
+impl RunningMember {
+    async fn open_client_port(
         &mut self,
-        setup: MemberSetup,
-        mut waiting: Waiting,
-        open_own_ports: impl FnOnce(&Node<S>) -> Result<(), Explanation>,
+        setup: &MemberSetup,
+        waiting: &mut Waiting,
     ) -> Result<(), Explanation> {
-        let MemberSetup {
-            options,
-            configs,
-            credentials,
-            access,
-            ..
-        } = setup;
         waiting.close_client_port().await;
-        if let Some(address) = &options.client_listen {
-            let config = configs.client_port;
+        if let Some(address) = &setup.options.client_listen {
+            let config = setup.configs.client_port.clone();
+            let access = setup.access.clone();
             let clients = quorate_net::listen(address).await;
             let clients =
-                clients.and_then(|socket| config.serve(socket, self.node.clone(), access));
+                clients.and_then(|socket| self.backend.serve_clients(config, socket, access));
             self.clients = Some(clients.map_err(|error| {
                 Explanation::new(format!("cannot accept clients on {address}: {error}"))
                     .with_remedy("name a free address of this machine with --client-listen")
             })?);
         }
-        open_own_ports(&self.node)?;
-        // The pages come after all ports for clients, because `/ready` passes from then on.
-        let discovery = self.discovery.clone();
+        Ok(())
+    }
+
+    async fn open_pages(
+        &mut self,
+        setup: &MemberSetup,
+        mut waiting: Waiting,
+        discovery: Option<Discovery>,
+    ) -> Result<(), Explanation> {
+        let options = &setup.options;
         let gossip = move || discovery.clone();
-        let tls = credentials.client_tls();
-        for (address, config) in options.page.listeners(configs.status_page, tls, gossip) {
-            let page = match waiting.take_page(&address) {
-                Some(mut page) => page.show(config, self.node.clone()).map(|()| page),
-                None => config.open(&address, self.node.clone()).await,
+        let tls = setup.credentials.client_tls();
+        let config = setup.configs.status_page.clone();
+        for (address, config) in options.page.listeners(config, tls, gossip) {
+            let mut page = match waiting.take_page(&address) {
+                Some(page) => page,
+                None => waiting.open_page(options, &address, config.clone()).await?,
             };
-            let page = page.map_err(|error| page::open_error(&address, &error))?;
-            self._pages.push(page);
-        }
-        if let Some(directory) = &options.archive {
-            let archiver = MemberArchiver::start(directory, &self.node, configs.archiver);
-            self.archiver = Some(archiver?);
-        }
-        if let Some(discovery) = &self.discovery {
-            discovery.follow(&self.node).await;
+            let shown = self.backend.show(&mut page, config);
+            shown.map_err(|error| page::open_error(&address, &error))?;
+            self.pages.push(page);
         }
         Ok(())
+    }
+
+    /// Stops the replicas gracefully, and closes the ports. Returns the cause of a failure.
+    pub(crate) async fn stop(mut self) -> Result<(), Explanation> {
+        self.backend.stop(&mut self.clients).await
     }
 }
 
@@ -175,36 +186,20 @@ impl<S: StateMachine> Member<S> {
     /// Completes once the node has stopped by itself, for example because its disk has failed.
     /// [`stop`](Self::stop) then returns the cause.
     pub async fn failed(&self) {
-        let mut status = self.node.watch();
-        let _ = status.wait_for(|status| status.stopped.is_some()).await;
+        self.running.backend.failed().await;
     }
 
     /// With discovery, tells the other machines that this machine stops, and leaves the cluster if
     /// `--leave-on-stop` is set. Call it before [`stop`](Self::stop), and drop the future if the
     /// operator does not want to wait.
     pub async fn prepare_stop(&self) {
-        if let Some(discovery) = &self.discovery {
-            discovery.prepare_stop(&self.node).await;
-        }
+        self.running.backend.prepare_stop().await;
     }
 
     /// Stops the member gracefully: transfers leadership, completes the requests in flight, and
     /// closes the log and the ports. Returns the cause if the node had failed.
-    pub async fn stop(mut self) -> Result<(), Explanation> {
-        let cause = self.node.status().stopped;
-        if let Some(mut archiver) = self.archiver.take() {
-            if cause.is_none() {
-                // A write that is acknowledged after the drain would not reach the archive.
-                if let Some(clients) = self.clients.take() {
-                    clients.close().await;
-                }
-                archiver.drain(&self.node).await;
-            }
-            archiver.stop().await;
-        }
-        self.node.shutdown().await;
-        sleep(DRAIN_TIME).await;
-        cause.map_or(Ok(()), |cause| Err(Explanation::new(cause)))
+    pub async fn stop(self) -> Result<(), Explanation> {
+        self.running.stop().await
     }
 }
 
@@ -214,81 +209,4 @@ impl<S: StateMachine> fmt::Debug for Member<S> {
             .field("id", &self.node.id())
             .finish_non_exhaustive()
     }
-}
-
-/// Opens the state and the log, and starts the node.
-async fn start_node<S: StateMachine>(
-    setup: &MemberSetup,
-    placement: Placement,
-    transport: Tcp,
-    state: &State<S>,
-) -> Result<Node<S>, Explanation> {
-    let MemberSetup {
-        options, configs, ..
-    } = setup;
-    let (machine, log) = open_data(setup, &options.data, state.clone()).await?;
-    let transport = transport
-        .with_config(configs.transport.clone())
-        .insecure(options.exposure.insecure);
-    let cluster = &options.common.cluster;
-    let builder = Node::builder(cluster, placement.id, placement.members, machine)
-        .config(configs.node.clone())
-        .storage(log)
-        .transport(setup.credentials.secure(transport));
-    let builder = if placement.joins {
-        builder.join()
-    } else {
-        builder
-    };
-    let engine = match (options.common.engine, builder.engine_of_log()?) {
-        (Some(chosen), _) => Some(chosen),
-        (None, Some(name)) => Engine::named(&name),
-        (None, None) => Some(Engine::of_new_log(setup.default_engine)?),
-    };
-    let started: Result<_, StartError> = match engine {
-        // The library runs the log's engine if another crate has enabled it, or explains the error.
-        None => builder.start_async().await,
-        #[cfg(feature = "raft")]
-        Some(Engine::Raft) => {
-            let builder = builder.engine::<quorate::Raft>();
-            builder
-                .engine_options(configs.raft.clone())
-                .start_async()
-                .await
-        }
-        #[cfg(feature = "multi-paxos")]
-        Some(Engine::MultiPaxos) => {
-            let builder = builder.engine::<quorate::MultiPaxos>();
-            builder
-                .engine_options(configs.multi_paxos.clone())
-                .start_async()
-                .await
-        }
-        #[cfg(feature = "paxos")]
-        Some(Engine::Paxos) => {
-            let builder = builder.engine::<quorate::Paxos>();
-            builder
-                .engine_options(configs.paxos.clone())
-                .start_async()
-                .await
-        }
-    };
-    Ok(started?)
-}
-
-async fn open_data<S: StateMachine>(
-    setup: &MemberSetup,
-    data: &Path,
-    state: State<S>,
-) -> Result<(S, FileLog), Explanation> {
-    let data = data.to_owned();
-    let initial = setup.initial.clone();
-    let config = setup.configs.log;
-    let open = move || {
-        let machine = state.open(&data, initial.as_deref())?;
-        let log = FileLog::open_with_config(state.log_directory(&data), config)?;
-        Ok((machine, log))
-    };
-    let opened = spawn_blocking(open).await;
-    opened.map_err(|panic| Explanation::new(format!("cannot open the state: {panic}")))?
 }

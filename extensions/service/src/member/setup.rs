@@ -269,7 +269,7 @@ pub struct Placement {
     /// cluster.
     pub joins: bool,
     /// The initial members. Unused if `joins` is set.
-    pub(super) members: Vec<NodeId>,
+    pub(crate) members: Vec<NodeId>,
 }
 
 impl Placement {

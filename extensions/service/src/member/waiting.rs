@@ -30,19 +30,27 @@ impl Waiting {
         credentials: &Credentials,
     ) -> Result<Self, Explanation> {
         let mut waiting = Self::default();
-        let cluster = &options.common.cluster;
-        let reason = waiting.reason(options);
         let discovery = waiting.discovery.clone();
         let gossip = move || discovery.get().cloned();
         let listeners = options
             .page
             .listeners(page, credentials.client_tls(), gossip);
         for (address, config) in listeners {
-            let page = config.open_waiting(&address, cluster, reason.clone()).await;
-            let page = page.map_err(|error| open_error(&address, &error))?;
+            let page = waiting.open_page(options, &address, config).await?;
             waiting.pages.push((address, page));
         }
         Ok(waiting)
+    }
+
+    /// Opens a page at `address` that says what the machine waits for.
+    pub(crate) async fn open_page(
+        &self,
+        options: &MemberOptions,
+        address: &str,
+        config: StatusPageConfig,
+    ) -> Result<StatusPage, Explanation> {
+        let page = config.open_waiting(address, &options.common.cluster, self.reason(options));
+        page.await.map_err(|error| open_error(address, &error))
     }
 
     /// Opens the client port, if it is configured, to tell operators what the machine waits for.

@@ -4,19 +4,19 @@ use std::io::{Write, stdout};
 use std::path::PathBuf;
 
 use clap::{Args, Command, value_parser};
+use futures::future::join_all;
 use quorate::client::Permission;
 use quorate::engine::EngineName;
 use quorate_program::{Explanation, LogOptions, printable_path};
-use tokio::time::timeout;
 
 use crate::configs::Configs;
 use crate::credentials::Reloader;
 use crate::member::{CommonOptions, MemberOptions, MemberSetup};
 use crate::members::Members;
-use crate::servable::Servable;
 use crate::service::launcher::Launcher;
 use crate::service::serve::PagePasswordOption;
 use crate::service::servers::{PlannedServer, Server};
+use crate::shape::Shape;
 
 const IDS: [u16; 3] = [1, 2, 3];
 /// The default endpoint of the operator's commands.
@@ -66,12 +66,12 @@ pub(super) fn command(program: &str) -> Command {
 }
 
 /// Starts the members.
-pub(super) async fn start<S: Servable>(
+pub(super) async fn start<N>(
     options: &DevOptions,
     configs: &Configs,
     engine: EngineName,
-    launcher: &Launcher<'_, S>,
-    members: &mut Members<S>,
+    launcher: &Launcher<'_, N>,
+    members: &mut Members<N>,
 ) -> Result<(), Explanation> {
     options.check_ports()?;
     let mut setups = Vec::new();
@@ -84,20 +84,20 @@ pub(super) async fn start<S: Servable>(
         setups.push(setup);
     }
     let endpoint = setups[0].options.client_listen.as_deref();
-    let instructions = options.instructions(launcher.program, endpoint, &servers);
+    let instructions = options.instructions(launcher, endpoint, &servers);
     let with_remedy = |error: Explanation| {
         error.with_further_remedy(
             "`dev --help` shows how to choose other ports or another directory",
         )
     };
     let bound = MemberSetup::bind_together(setups).await;
-    let mut nodes = Vec::new();
+    let mut serving = Vec::new();
     for (member, servers) in bound.map_err(with_remedy)?.into_iter().zip(servers) {
         let started = launcher.start(members, member, servers).await;
-        nodes.push(started.map_err(with_remedy)?);
+        serving.push(started.map_err(with_remedy)?.serving());
     }
     // The suggested commands then work at once. The log explains a cluster without a leader.
-    let _ = timeout(nodes[0].request_timeout(), nodes[0].wait_for_leader()).await;
+    join_all(serving).await;
     // The members are useful even if nobody reads standard output.
     let _ = stdout().write_all(instructions.as_bytes());
     Ok(())
@@ -152,12 +152,14 @@ impl DevOptions {
 
     /// Returns the text that shows how to use the cluster. `endpoint` is the client port of the
     /// first member, and `servers` has the servers of each member.
-    fn instructions<S: Servable>(
+    fn instructions<N>(
         &self,
-        program: &str,
+        launcher: &Launcher<'_, N>,
         endpoint: Option<&str>,
-        servers: &[Vec<PlannedServer<S>>],
+        servers: &[Vec<PlannedServer<N>>],
     ) -> String {
+        let program = launcher.program;
+        let shape = launcher.topology.shape();
         let mut lines = vec![format!(
             "Three members run, with their data in {}. Ctrl-C stops them.",
             printable_path(&self.data)
@@ -179,11 +181,13 @@ impl DevOptions {
         if let Some(endpoint) = endpoint {
             let flag = (endpoint != address(CLIENT_PORT, 1)).then_some(endpoint);
             let flag = flag.map_or_default(|endpoint| format!(" --endpoint {endpoint}"));
-            let call = commands.is_empty();
+            let call = commands.is_empty() && shape.has_commands();
             commands.push(format!("{program} status{flag}"));
+            commands.extend((shape != Shape::Group).then(|| format!("{program} partitions{flag}")));
             commands.extend(call.then(|| format!("{program} call{flag} JSON")));
         }
-        let gateway = self.gateway_port.map(|port| address(port, 1));
+        let gateway = self.gateway_port.filter(|_| shape.has_commands());
+        let gateway = gateway.map(|port| address(port, 1));
         commands.extend(gateway.map(|at| format!("curl -d JSON http://{at}/v1/commands")));
         let page = self.page_url(1);
         commands.extend(page.map(|url| format!("{url} (the status page)")));

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::fmt;
+use std::marker::PhantomData;
 
 use axum::Router;
 use clap::{ArgMatches, FromArgMatches};
@@ -19,19 +20,19 @@ use crate::service::servers::PlannedServer;
 pub type ServiceError = Box<dyn Error + Send + Sync>;
 
 /// The member that a task, a server or a route of the service runs on.
-#[non_exhaustive]
-pub struct Context<S: StateMachine, F> {
-    /// The member's node.
-    pub node: Node<S>,
+pub struct Context<S: StateMachine, F, N = Node<S>> {
+    /// The member's [`Node`]. On a host with partitions, it is the host's `Partitions` or `Table`.
+    pub node: N,
     /// The values of the service's own [flags](crate::Service::flags).
     pub flags: F,
     /// The signal that the member stops.
     pub stopping: Stopping,
+    machine: PhantomData<fn() -> S>,
 }
 
-impl<S: StateMachine, F: FromArgMatches> Context<S, F> {
+impl<S: StateMachine, F: FromArgMatches, N: Clone> Context<S, F, N> {
     pub(super) fn new(
-        node: &Node<S>,
+        node: &N,
         matches: &ArgMatches,
         stopping: Stopping,
     ) -> Result<Self, ServiceError> {
@@ -39,14 +40,15 @@ impl<S: StateMachine, F: FromArgMatches> Context<S, F> {
             node: node.clone(),
             flags: F::from_arg_matches(matches)?,
             stopping,
+            machine: PhantomData,
         })
     }
 }
 
-impl<S: StateMachine, F: fmt::Debug> fmt::Debug for Context<S, F> {
+impl<S: StateMachine, F: fmt::Debug, N: fmt::Debug> fmt::Debug for Context<S, F, N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Context")
-            .field("node", &self.node.id())
+            .field("node", &self.node)
             .field("flags", &self.flags)
             .finish_non_exhaustive()
     }
@@ -57,22 +59,22 @@ pub(super) type Work = BoxFuture<'static, Result<(), ServiceError>>;
 
 type SetDefaults = dyn Fn(&ArgMatches, &mut Configs) -> Result<(), clap::Error>;
 type Prepare = dyn Fn(&ArgMatches, &mut MemberSetup) -> Result<(), ServiceError>;
-type OnNode<S, T> = dyn Fn(&Node<S>, &ArgMatches, Stopping) -> Result<T, ServiceError>;
-type PlanServer<S> =
-    dyn Fn(&ArgMatches, &mut MemberSetup) -> Result<Option<PlannedServer<S>>, ServiceError>;
+type OnNode<N, T> = dyn Fn(&N, &ArgMatches, Stopping) -> Result<T, ServiceError>;
+type PlanServer<N> =
+    dyn Fn(&ArgMatches, &mut MemberSetup) -> Result<Option<PlannedServer<N>>, ServiceError>;
 
 /// The functions of a service. Each function parses the service's flags itself, so that their type
 /// is erased here.
-pub(super) struct Hooks<S: StateMachine> {
+pub(super) struct Hooks<N> {
     pub(super) defaults: Vec<Box<SetDefaults>>,
     pub(super) preparations: Vec<Box<Prepare>>,
-    pub(super) routes: Vec<Box<OnNode<S, Router>>>,
-    pub(super) servers: Vec<Box<PlanServer<S>>>,
+    pub(super) routes: Vec<Box<OnNode<N, Router>>>,
+    pub(super) servers: Vec<Box<PlanServer<N>>>,
     /// The background tasks, with their names.
-    pub(super) tasks: Vec<(&'static str, Box<OnNode<S, Work>>)>,
+    pub(super) tasks: Vec<(&'static str, Box<OnNode<N, Work>>)>,
 }
 
-impl<S: StateMachine> Default for Hooks<S> {
+impl<N> Default for Hooks<N> {
     fn default() -> Self {
         Self {
             defaults: Vec::new(),

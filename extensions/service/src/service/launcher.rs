@@ -3,34 +3,34 @@
 use axum::Router;
 use clap::ArgMatches;
 use futures::{FutureExt, TryFutureExt};
-use quorate::Node;
 use quorate_program::{Explanation, shell_word};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
 
 use crate::gateway::Gateway;
 use crate::gateway::own_listener::{OwnListener, PortSettings};
+use crate::member::backend::Backend;
 use crate::member::exposure::CLIENTS_REMEDY;
 use crate::member::jobs::{Jobs, ServerPort, Stopping};
 use crate::member::{BoundMember, MemberSetup};
 use crate::members::Members;
-use crate::servable::Servable;
 use crate::service::hooks::{Hooks, explain};
 use crate::service::servers::{PlannedServer, Server, ServerPorts};
+use crate::service::topology::Topology;
+use crate::supervisor::Supervisor;
 
 /// The flag with the address of the gateway.
 const GATEWAY_FLAG: &str = "--gateway-listen";
 
 /// The parts of a service that `serve` and `dev` add to each member.
-pub(super) struct Launcher<'a, S: Servable> {
+pub(super) struct Launcher<'a, N> {
     pub(super) program: &'a str,
-    pub(super) is_on_disk: bool,
-    pub(super) hooks: &'a Hooks<S>,
+    pub(super) topology: &'a dyn Topology<N>,
+    pub(super) hooks: &'a Hooks<N>,
     pub(super) matches: &'a ArgMatches,
 }
 
-impl<S: Servable> Launcher<'_, S> {
+impl<N> Launcher<'_, N> {
     /// Lets the service change `setup`, and plans its servers, and the gateway at the address
     /// `gateway`. `port_offset` is added to the ports of the servers.
     pub(super) fn prepare(
@@ -38,9 +38,10 @@ impl<S: Servable> Launcher<'_, S> {
         setup: &mut MemberSetup,
         gateway: Option<String>,
         port_offset: u16,
-    ) -> Result<Vec<PlannedServer<S>>, Explanation> {
+    ) -> Result<Vec<PlannedServer<N>>, Explanation> {
         let mut preparations = self.hooks.preparations.iter();
         preparations.try_for_each(|prepare| prepare(self.matches, setup).map_err(explain))?;
+        self.topology.check(setup)?;
         let mut servers = Vec::new();
         servers.extend(gateway.map(|address| PlannedServer {
             name: "the gateway".to_owned(),
@@ -57,12 +58,12 @@ impl<S: Servable> Launcher<'_, S> {
     }
 
     /// Starts a member, its servers and its tasks.
-    pub(super) async fn start(
+    pub(super) async fn start<'m>(
         &self,
-        members: &mut Members<S>,
+        members: &'m mut Members<N>,
         mut member: BoundMember,
-        servers: Vec<PlannedServer<S>>,
-    ) -> Result<Node<S>, Explanation> {
+        servers: Vec<PlannedServer<N>>,
+    ) -> Result<&'m dyn Backend, Explanation> {
         let mut reserved = Vec::new();
         for PlannedServer { ports, .. } in &servers {
             let plain = ServerPort::reserve(ports.flag, &ports.address).await?;
@@ -89,11 +90,11 @@ impl<S: Servable> Launcher<'_, S> {
             limits: setup.configs.client_port.clone(),
             hosts: setup.options.page.hosts.clone(),
         };
-        let open = |node: &Node<S>, jobs: &mut Jobs| {
+        let open = |node: &N, supervisor: &dyn Supervisor, jobs: &mut Jobs| {
             for (server, (plain, encrypted)) in servers.into_iter().zip(reserved) {
                 let encrypted = encrypted.map(ServerPort::listen).transpose()?;
                 let listeners = (plain.listen()?, encrypted);
-                self.start_server(server, listeners, settings.clone(), node, jobs)?;
+                self.start_server(server, listeners, settings.clone(), node, supervisor, jobs)?;
             }
             for (name, task) in &self.hooks.tasks {
                 jobs.task(&format!("the task {name}"), |stopping| {
@@ -108,10 +109,11 @@ impl<S: Servable> Launcher<'_, S> {
 
     fn start_server(
         &self,
-        planned: PlannedServer<S>,
+        planned: PlannedServer<N>,
         (listener, encrypted): (TcpListener, Option<TcpListener>),
         settings: PortSettings,
-        node: &Node<S>,
+        node: &N,
+        supervisor: &dyn Supervisor,
         jobs: &mut Jobs,
     ) -> Result<(), Explanation> {
         let PlannedServer {
@@ -126,8 +128,9 @@ impl<S: Servable> Launcher<'_, S> {
             }),
             Server::Authorizing(start) => jobs.server(&name, |stopping| {
                 let (is_open, closed) = oneshot::channel();
-                let listener =
-                    OwnListener::new(ports.flag, listener, settings, node, &stopping, is_open);
+                let listener = OwnListener::new(
+                    ports.flag, listener, settings, supervisor, &stopping, is_open,
+                );
                 let work = start(node, self.matches, stopping.clone(), listener);
                 let work = work.map_err(explain)?;
                 Ok(async move {
@@ -147,8 +150,11 @@ impl<S: Servable> Launcher<'_, S> {
                         hosts,
                     } = settings;
                     let routes = self.routes(node, &stopping)?;
-                    let gateway =
-                        Gateway::serve(listener, node.clone(), access, limits, routes, hosts);
+                    let built_in =
+                        |limits: &_, responses| self.topology.routes(node, limits, responses);
+                    let gateway = Gateway::open(
+                        listener, supervisor, &built_in, access, &limits, routes, hosts,
+                    );
                     let gateway = gateway.map_err(|error| {
                         let address = &ports.address;
                         Explanation::new(format!("cannot open the gateway on {address}: {error}"))
@@ -161,25 +167,16 @@ impl<S: Servable> Launcher<'_, S> {
                         Ok(())
                     })
                 })?;
-                jobs.task(&name, |_| Ok(enable_keys(node.clone())))
+                jobs.task(&name, |_| Ok(self.topology.prepare_gateway(node).map(Ok)))
             }
         }
     }
 
-    fn routes(&self, node: &Node<S>, stopping: &Stopping) -> Result<Router, Explanation> {
+    fn routes(&self, node: &N, stopping: &Stopping) -> Result<Router, Explanation> {
         let mut routes = Router::new();
         for hook in &self.hooks.routes {
             routes = routes.merge(hook(node, self.matches, stopping.clone()).map_err(explain)?);
         }
         Ok(routes)
     }
-}
-
-/// Enables idempotency keys once all members run, so that the first key does not depend on them.
-async fn enable_keys<S: Servable>(node: Node<S>) -> Result<(), Explanation> {
-    while let Err(error) = node.enable_keys().await {
-        tracing::debug!("idempotency keys are not enabled yet: {error}");
-        sleep(node.request_timeout()).await;
-    }
-    Ok(())
 }

@@ -4,8 +4,11 @@ mod dev;
 mod hooks;
 mod launcher;
 mod leading_flags;
+#[cfg(feature = "partitions")]
+mod partitioned;
 mod serve;
 mod servers;
+mod topology;
 
 use std::env;
 use std::ffi::OsString;
@@ -23,6 +26,7 @@ use quorate::disk::{DiskError, DiskStateMachine, OnDisk};
 use quorate::engine::{Engine, EngineName};
 use quorate::internal::set_program_name;
 use quorate::outbox::{Delivery, Outbox};
+use quorate::{Node, StateMachine};
 use quorate_program::{Explanation, Logging, life_cycle, report_error, signals};
 use tokio::net::TcpListener;
 use tokio::runtime::Builder;
@@ -35,6 +39,7 @@ use self::launcher::Launcher;
 use self::serve::ServeOptions;
 pub use self::servers::ServerPorts;
 use self::servers::{PlannedServer, Server, start_with};
+use self::topology::Topology;
 use crate::configs::Configs;
 use crate::engine::{DEFAULT_ENGINE, describe_engine_flag};
 use crate::gateway::own_listener::OwnListener;
@@ -42,9 +47,10 @@ use crate::member::MemberSetup;
 use crate::member::exposure::CLIENTS_REMEDY;
 use crate::members::Members;
 use crate::servable::Servable;
+use crate::settings;
+use crate::shape::Shape;
 use crate::state::State;
 use crate::state_source::{StateSource, add_service_flags};
-use crate::{commands, settings};
 
 /// The flags of a service that has no flags of its own.
 #[derive(Clone, Copy, Debug, Args)]
@@ -78,15 +84,17 @@ type Subcommand = dyn FnOnce(&ArgMatches) -> Result<Work, clap::Error>;
 /// }
 /// ```
 ///
-/// `S` is the state machine, and `F` has the service's own [flags](Self::flags).
+/// `S` is the state machine, and `F` has the service's own [flags](Self::flags). `N` is the handle
+/// that the service's own code gets: a [`Node`], or with the feature `partitions` a `Partitions` or a
+/// `Table`.
 #[must_use = "nothing happens before `run`"]
-pub struct Service<S: Servable, F = NoFlags> {
-    definition: Definition<S>,
-    flags: PhantomData<F>,
+pub struct Service<S: StateMachine, F = NoFlags, N = Node<S>> {
+    definition: Definition<N>,
+    flags: PhantomData<fn() -> (S, F)>,
 }
 
 /// The parts of a [`Service`] that do not depend on the type of its flags.
-struct Definition<S: Servable> {
+struct Definition<N> {
     name: String,
     /// The default of `--cluster`.
     cluster: String,
@@ -98,10 +106,10 @@ struct Definition<S: Servable> {
     edits: Vec<fn(Command) -> Command>,
     is_dev_default: bool,
     is_single_threaded: bool,
-    state: StateSource<S>,
+    topology: Box<dyn Topology<N>>,
     engine: EngineName,
     configs: Configs,
-    hooks: Hooks<S>,
+    hooks: Hooks<N>,
     subcommands: Vec<(Command, Box<Subcommand>)>,
 }
 
@@ -111,7 +119,7 @@ impl<S: Servable> Service<S> {
     /// `name` is the name of the binary. It is also the default name of the cluster, and the prefix
     /// of the environment variables.
     pub fn in_memory(name: &str, create: impl Fn() -> S + Send + Sync + 'static) -> Self {
-        Self::new(name, State::in_memory(create).into())
+        Self::new(name, StateSource::from(State::in_memory(create)))
     }
 
     /// Creates a program like [`in_memory`](Self::in_memory), whose `create` gets the flags `A`.
@@ -128,10 +136,12 @@ impl<S: Servable> Service<S> {
         };
         Self::new(name, StateSource::with_flags(false, state))
     }
+}
 
-    fn new(name: &str, state: StateSource<S>) -> Self {
+impl<S: StateMachine, N> Service<S, NoFlags, N> {
+    fn new(name: &str, topology: impl Topology<N> + 'static) -> Self {
         let mut configs = Configs::default();
-        configs.node.manual_finalize = true;
+        configs.node.manual_finalize = topology.shape() == Shape::Group;
         let root = Command::new(name.to_owned())
             .about("A replicated service")
             .version(concat!("with quorate ", env!("CARGO_PKG_VERSION")));
@@ -143,7 +153,7 @@ impl<S: Servable> Service<S> {
             edits: Vec::new(),
             is_dev_default: false,
             is_single_threaded: false,
-            state,
+            topology: Box::new(topology),
             engine: DEFAULT_ENGINE,
             configs,
             hooks: Hooks::default(),
@@ -158,7 +168,7 @@ impl<S: Servable> Service<S> {
     /// Adds the flags of `F` to `serve` and `dev`. Like all flags of `serve`, they are environment
     /// variables and keys in the configuration file too. Tasks and routes that are added afterwards
     /// get their values.
-    pub fn flags<F: Args>(self) -> Service<S, F> {
+    pub fn flags<F: Args>(self) -> Service<S, F, N> {
         Service {
             definition: self.definition,
             flags: PhantomData,
@@ -176,7 +186,7 @@ where
         name: &str,
         open: impl Fn(&Path) -> Result<D, DiskError> + Send + Sync + 'static,
     ) -> Self {
-        Self::new(name, State::on_disk(open).into())
+        Self::new(name, StateSource::from(State::on_disk(open)))
     }
 
     /// Creates a program like [`on_disk`](Self::on_disk), whose `open` also gets the flags `A`, such
@@ -195,6 +205,29 @@ where
 }
 
 impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
+    /// Passes the events of the outbox to `deliver`, at least once and in order, as
+    /// [`Node::deliver_outbox`](quorate::Node::deliver_outbox) does. A failed delivery is retried.
+    pub fn outbox<T, E>(
+        self,
+        deliver: impl Fn(F, Delivery<S::Event>) -> T + Clone + Send + 'static,
+    ) -> Self
+    where
+        S: Outbox<S::Command>,
+        F: Clone,
+        T: Future<Output = Result<(), E>> + Send,
+        E: Display + Send,
+    {
+        self.task("outbox", move |Context { node, flags, .. }| {
+            let deliver = deliver.clone();
+            async move {
+                let deliver = move |delivery| deliver(flags.clone(), delivery);
+                Err(node.deliver_outbox(deliver).await.into())
+            }
+        })
+    }
+}
+
+impl<S: StateMachine, F: Args + Send + 'static, N: Clone + 'static> Service<S, F, N> {
     /// Sets the first line of `--help`.
     pub fn about(mut self, about: &str) -> Self {
         self.definition.root = self.definition.root.about(about.to_owned());
@@ -285,7 +318,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     /// Adds routes to the gateway of each member. They get the gateway's TLS and limits. `GET` needs
     /// the permission to read, and the other methods need the permission to write. End a stream at
     /// the [stop](Context::stopping), which otherwise waits for it.
-    pub fn routes(mut self, routes: impl Fn(Context<S, F>) -> Router + 'static) -> Self {
+    pub fn routes(mut self, routes: impl Fn(Context<S, F, N>) -> Router + 'static) -> Self {
         self.definition
             .hooks
             .routes
@@ -306,7 +339,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         self,
         flag: &'static str,
         address: impl Fn(F) -> Option<String> + 'static,
-        serve: impl Fn(Context<S, F>, OwnListener) -> T + 'static,
+        serve: impl Fn(Context<S, F, N>, OwnListener) -> T + 'static,
     ) -> Self
     where
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
@@ -332,7 +365,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         flag: &'static str,
         remedy: &'static str,
         address: impl Fn(F) -> Option<String> + 'static,
-        serve: impl Fn(Context<S, F>, TcpListener) -> T + 'static,
+        serve: impl Fn(Context<S, F, N>, TcpListener) -> T + 'static,
     ) -> Self
     where
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
@@ -364,7 +397,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         prepare: impl Fn(F, &mut MemberSetup) -> Result<(ServerPorts, P), ServiceError> + 'static,
     ) -> Self
     where
-        P: FnOnce(Context<S, F>, TcpListener, Option<TcpListener>) -> T + 'static,
+        P: FnOnce(Context<S, F, N>, TcpListener, Option<TcpListener>) -> T + 'static,
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
     {
         self.add_server(move |flags, setup| {
@@ -380,7 +413,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
 
     fn add_server(
         mut self,
-        plan: impl Fn(F, &mut MemberSetup) -> Result<Option<PlannedServer<S>>, ServiceError> + 'static,
+        plan: impl Fn(F, &mut MemberSetup) -> Result<Option<PlannedServer<N>>, ServiceError> + 'static,
     ) -> Self {
         let servers = &mut self.definition.hooks.servers;
         servers.push(Box::new(move |matches, setup| {
@@ -395,7 +428,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     pub fn task<T>(
         mut self,
         name: &'static str,
-        task: impl Fn(Context<S, F>) -> T + 'static,
+        task: impl Fn(Context<S, F, N>) -> T + 'static,
     ) -> Self
     where
         T: Future<Output = Result<(), ServiceError>> + Send + 'static,
@@ -405,27 +438,6 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
         };
         self.definition.hooks.tasks.push((name, Box::new(start)));
         self
-    }
-
-    /// Passes the events of the outbox to `deliver`, at least once and in order, as
-    /// [`Node::deliver_outbox`](quorate::Node::deliver_outbox) does. A failed delivery is retried.
-    pub fn outbox<T, E>(
-        self,
-        deliver: impl Fn(F, Delivery<S::Event>) -> T + Clone + Send + 'static,
-    ) -> Self
-    where
-        S: Outbox<S::Command>,
-        F: Clone,
-        T: Future<Output = Result<(), E>> + Send,
-        E: Display + Send,
-    {
-        self.task("outbox", move |Context { node, flags, .. }| {
-            let deliver = deliver.clone();
-            async move {
-                let deliver = move |delivery| deliver(flags.clone(), delivery);
-                Err(node.deliver_outbox(deliver).await.into())
-            }
-        })
     }
 
     /// Adds a subcommand with the flags `A`, which may include [`ClientFlags`](crate::ClientFlags). It replaces a
@@ -463,7 +475,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     }
 }
 
-impl<S: Servable, F> Debug for Service<S, F> {
+impl<S: StateMachine, F, N> Debug for Service<S, F, N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Service")
             .field("name", &self.definition.name)
@@ -471,14 +483,15 @@ impl<S: Servable, F> Debug for Service<S, F> {
     }
 }
 
-impl<S: Servable> Definition<S> {
+impl<N> Definition<N> {
     /// Returns the program with all its subcommands. `add_flags` adds the service's own flags.
     fn command(&self, add_flags: fn(Command) -> Command) -> Command {
         let name = &self.name;
-        let is_on_disk = self.state.is_on_disk;
-        let add_flags = |command| (self.state.add_flags)(add_flags(command));
-        let serve = add_flags(serve::command(name, is_on_disk)).args(self.configs.flags());
-        let library_flags = self.dev_configs().flags().into_iter();
+        let shape = self.topology.shape();
+        let add_flags = |command| self.topology.add_flags(add_flags(command));
+        let serve = serve::command(name, shape, self.topology.is_on_disk());
+        let serve = add_flags(serve).args(self.configs.flags_of(shape));
+        let library_flags = self.dev_configs().flags_of(shape).into_iter();
         let dev = add_flags(dev::command(name)).args(library_flags.map(|flag| flag.hide(true)));
         let config = Command::new("config")
             .about("Print a configuration file that has every setting of `serve` as a comment");
@@ -495,10 +508,14 @@ impl<S: Servable> Definition<S> {
         let adapt = |command: Command| match command.get_name() {
             // Certificates name the cluster that `serve` runs.
             "credentials" => command.mut_arg("cluster", cluster),
-            "replay" | "rehearse" => (self.state.add_flags)(command),
             _ => command,
         };
-        let operating = commands::subcommands(name, is_on_disk).into_iter();
+        let operating = self.topology.subcommands(name).into_iter();
+        let example = if shape.has_commands() {
+            "call JSON"
+        } else {
+            "partitions"
+        };
         let root = self.root
             .clone()
             .subcommands(running.into_iter().filter(is_kept))
@@ -508,7 +525,7 @@ impl<S: Servable> Definition<S> {
             .arg_required_else_help(true)
             .max_term_width(100)
             .after_help(format!(
-                "Examples:\n  {name} dev\n  {name} status\n  {name} call JSON\n  {name} serve --help"
+                "Examples:\n  {name} dev\n  {name} status\n  {name} {example}\n  {name} serve --help"
             ));
         self.edits.iter().fold(root, |root, edit| edit(root))
     }
@@ -556,7 +573,7 @@ impl<S: Servable> Definition<S> {
                 self.dev(&serve, matches, is_implied)
             }
             (None, "config") => print_template(&root),
-            (None, _) => return commands::run(&self.name, &self.state, root, name, matches),
+            (None, _) => return self.topology.run(&self.name, root, name, matches),
         };
         match outcome {
             Ok(()) => ExitCode::SUCCESS,
@@ -624,15 +641,15 @@ impl<S: Servable> Definition<S> {
     fn run_members(
         &self,
         matches: &ArgMatches,
-        start: impl AsyncFnOnce(&Launcher<'_, S>, &mut Members<S>) -> Result<(), Explanation>,
+        start: impl AsyncFnOnce(&Launcher<'_, N>, &mut Members<N>) -> Result<(), Explanation>,
     ) -> Result<(), Explanation> {
         let launcher = Launcher {
             program: &self.name,
-            is_on_disk: self.state.is_on_disk,
+            topology: &*self.topology,
             hooks: &self.hooks,
             matches,
         };
-        let members = Members::new(self.state.state(matches)?);
+        let members = Members::new(self.topology.start(matches)?);
         let (members, runtime) = if self.is_single_threaded {
             (members.on_own_threads(), Builder::new_current_thread())
         } else {

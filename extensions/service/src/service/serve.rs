@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command};
-use quorate::Node;
+use quorate::Status;
 use quorate::client::Permission;
 use quorate::engine::EngineName;
 use quorate_program::{Explanation, LogOptions, address, systemd};
@@ -13,9 +13,9 @@ use crate::configs::Configs;
 use crate::credentials::Reloader;
 use crate::member::{BoundMember, MemberOptions, MemberSetup};
 use crate::members::Members;
-use crate::servable::Servable;
 use crate::service::launcher::Launcher;
 use crate::service::servers::PlannedServer;
+use crate::shape::Shape;
 
 const PASSWORD_FLAG: &str = "--http-password-file";
 
@@ -114,7 +114,8 @@ impl ClientAuthorities {
 }
 
 /// Returns the definition of the command.
-pub(super) fn command(program: &str, is_on_disk: bool) -> Command {
+pub(super) fn command(program: &str, shape: Shape, is_on_disk: bool) -> Command {
+    let add = add_command(program, shape);
     let examples = format!(
         "Examples:
   The first of three initial members:
@@ -122,7 +123,7 @@ pub(super) fn command(program: &str, is_on_disk: bool) -> Command {
         --peer 1=10.0.0.1:7000,2=10.0.0.2:7000,3=10.0.0.3:7000 --secret-file member.secret \\
         --client-listen 0.0.0.0:6400 --client-admin-secret-file admin.secret
 
-  A further member, which `{program} add 4 10.0.0.4:7000` then adds:
+  A further member, which `{add} 4 10.0.0.4:7000` then adds:
     {program} serve --config {program}.toml --id 4 --peer-listen 0.0.0.0:7000
 
   A file with all settings, also those of the library:
@@ -157,15 +158,15 @@ fn load(
 }
 
 /// Starts the member.
-pub(super) async fn start<S: Servable>(
+pub(super) async fn start<N>(
     options: ServeOptions,
     configs: Configs,
     engine: EngineName,
-    launcher: &Launcher<'_, S>,
-    members: &mut Members<S>,
+    launcher: &Launcher<'_, N>,
+    members: &mut Members<N>,
 ) -> Result<(), Explanation> {
     let gateway = options.gateway_listen.clone();
-    let mut setup = load(options, configs, launcher.is_on_disk)?;
+    let mut setup = load(options, configs, launcher.topology.is_on_disk())?;
     setup.default_engine = engine;
     let servers = launcher.prepare(&mut setup, gateway, 0)?;
     setup.credentials.reloader().reload_on_sighup()?;
@@ -178,13 +179,14 @@ pub(super) async fn start<S: Servable>(
         tracing::info!("looking for cluster {} at {seeds}", options.common.cluster);
         systemd::notify_ready();
     }
-    let node = launcher.start(members, member, servers).await?;
-    announce(launcher.program, &node, &options, &ports);
+    let status = launcher.start(members, member, servers).await?.status();
+    let add = add_command(launcher.program, launcher.topology.shape());
+    announce(&add, &status, &options, &ports);
     Ok(())
 }
 
 /// Lists the addresses that the member listens on.
-fn ports<S: Servable>(member: &BoundMember, servers: &[PlannedServer<S>]) -> String {
+fn ports<N>(member: &BoundMember, servers: &[PlannedServer<N>]) -> String {
     let options = &member.setup.options;
     let peers = member.peer_address().to_string();
     let ports = [
@@ -204,8 +206,16 @@ fn ports<S: Servable>(member: &BoundMember, servers: &[PlannedServer<S>]) -> Str
     open.chain(servers).collect::<Vec<_>>().join(", ")
 }
 
-fn announce<S: Servable>(program: &str, node: &Node<S>, options: &MemberOptions, ports: &str) {
-    let status = node.status();
+/// Returns the command that adds a member, without its arguments.
+fn add_command(program: &str, shape: Shape) -> String {
+    if shape == Shape::Group {
+        format!("{program} add")
+    } else {
+        format!("{program} partitions add-host")
+    }
+}
+
+fn announce(add: &str, status: &Status, options: &MemberOptions, ports: &str) {
     let id = status.node;
     tracing::info!(
         "node {id} of cluster {} serves {ports} (engine {}, data in {})",
@@ -217,7 +227,7 @@ fn announce<S: Servable>(program: &str, node: &Node<S>, options: &MemberOptions,
     let is_member = status.membership.members().any(|member| member == id);
     if joins && !is_member && !options.uses_discovery() {
         tracing::info!(
-            "node {id} waits to be added; run `{program} add {id} HOST:PORT` with its address for members"
+            "node {id} waits to be added; run `{add} {id} HOST:PORT` with its address for members"
         );
     }
 }

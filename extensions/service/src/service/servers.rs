@@ -1,8 +1,8 @@
 //! [`ServerPorts`] and [`PlannedServer`]: the servers of a member, before their ports are bound.
 
 use clap::{ArgMatches, FromArgMatches};
+use quorate::StateMachine;
 use quorate::internal::HttpAccess;
-use quorate::{Node, StateMachine};
 use quorate_net::internal::Exposure;
 use quorate_program::{Explanation, address};
 use tokio::net::TcpListener;
@@ -49,13 +49,13 @@ impl ServerPorts {
     }
 }
 
-pub(super) type Start<S, L> =
-    dyn FnOnce(&Node<S>, &ArgMatches, Stopping, L) -> Result<Work, ServiceError>;
+pub(super) type Start<N, L> =
+    dyn FnOnce(&N, &ArgMatches, Stopping, L) -> Result<Work, ServiceError>;
 
 /// Erases the type of the flags that `serve` gets with the listeners `L`.
-pub(super) fn start_with<S: StateMachine, F: FromArgMatches, L, T>(
-    serve: impl FnOnce(Context<S, F>, L) -> T + 'static,
-) -> Box<Start<S, L>>
+pub(super) fn start_with<S: StateMachine, F: FromArgMatches, N: Clone, L, T>(
+    serve: impl FnOnce(Context<S, F, N>, L) -> T + 'static,
+) -> Box<Start<N, L>>
 where
     T: Future<Output = Result<(), ServiceError>> + Send + 'static,
 {
@@ -66,23 +66,23 @@ where
 }
 
 /// The code that serves a port, by the credentials that it checks.
-pub(super) enum Server<S: StateMachine> {
+pub(super) enum Server<N> {
     Gateway,
     /// A server with the TLS and the credentials of the client port.
-    Authorizing(Box<Start<S, OwnListener>>),
+    Authorizing(Box<Start<N, OwnListener>>),
     /// A server with its own passwords, or with none. It gets the listeners of [`ServerPorts`].
-    Independent(Box<Start<S, (TcpListener, Option<TcpListener>)>>),
+    Independent(Box<Start<N, (TcpListener, Option<TcpListener>)>>),
 }
 
 /// A server of a member, before its ports are bound.
-pub(super) struct PlannedServer<S: StateMachine> {
+pub(super) struct PlannedServer<N> {
     /// A noun phrase for messages, such as "the gateway".
     pub(super) name: String,
     pub(super) ports: ServerPorts,
-    pub(super) server: Server<S>,
+    pub(super) server: Server<N>,
 }
 
-impl<S: StateMachine> PlannedServer<S> {
+impl<N> PlannedServer<N> {
     /// Adds `offset` to the ports, and puts them under the rule for all ports, which also completes
     /// their addresses.
     pub(super) fn add_to(

@@ -9,18 +9,17 @@ use tokio::runtime::Runtime;
 
 use super::partitions::{Hosts, Service};
 use super::{Operator, System};
-use crate::cluster::{NemesisCluster, SECRET_FILE};
+use crate::cluster::NemesisCluster;
 use crate::options::Options;
 use crate::workloads::random_prefix;
 use crate::workloads::store::{Action, Failure, Step, Store, is_read_only};
 
-/// The data is small. With these sizes the databases still flush often, a lagging replica needs a
-/// copy, and a split has several pages.
-const SIZES: &str = "--log-bytes 2Ki --page-bytes 64";
-
 const SERVICE: Service = Service {
     name: CLUSTER,
-    program: || format!("disk-partitions --secret-file {SECRET_FILE} host {SIZES}"),
+    // The data is small. With these sizes the databases still flush often, a lagging replica needs a
+    // copy, and a split has several pages.
+    program: "disk-partitions serve --node.snapshot-every-bytes 2Ki --node.keep-bytes 2Ki \
+              --partitions.piece-bytes-max 64",
     cuts: &["50"],
     split_key: random_prefix,
 };

@@ -33,7 +33,8 @@ const LOST_HOSTS: usize = 2;
 const ZONES: u64 = 3;
 /// The options of a host in a run with `--planner`. The ranges of the workloads soon exceed this
 /// size.
-const PLANNER: &str = "--split-bytes 512 --balance-replicas";
+const PLANNER: &str =
+    "--planner.split-ranges true --planner.range-bytes-max 512 --planner.balance-replicas true";
 const BACKUP_FILE: &str = "backup";
 /// The time for which faults continue after a disk was lost. Then they pause until the cluster is
 /// healthy.
@@ -48,8 +49,8 @@ const CONTACT_WITH_FORMER_HOST: Duration = Duration::from_secs(3);
 pub(super) struct Service {
     /// The name of the cluster.
     pub(super) name: &'static str,
-    /// Returns the start of a host's command line.
-    pub(super) program: fn() -> String,
+    /// The start of a host's command line.
+    pub(super) program: &'static str,
     /// The boundaries of the initial ranges.
     pub(super) cuts: &'static [&'static str],
     /// Returns a key among the keys of the workloads.
@@ -100,7 +101,7 @@ impl<'a, S: Partition> Hosts<'a, S> {
     /// Returns the command line of a host. It stays the same at each restart, so the host must find
     /// new peers by itself.
     fn command_line(&self, id: u64, peers: &[u64], extra: &str) -> CommandLine {
-        let program = (self.service.program)();
+        let program = self.service.program;
         let engine = self.engine;
         let peers = address_list(peers, PEER_PORT);
         let data = data(id);
@@ -112,7 +113,8 @@ impl<'a, S: Partition> Hosts<'a, S> {
             String::new()
         };
         let line = format!(
-            "{program} --engine {engine} --id {id} --data {data} --listen {listen} --client-listen {clients} \
+            "{program} --engine {engine} --id {id} --data {data} --peer-listen {listen} --client-listen {clients} \
+             --secret-file {SECRET_FILE} --client-admin-secret-file {SECRET_FILE} \
              --peer {peers} {planner} {extra}"
         );
         Box::new(move |_| line.clone())

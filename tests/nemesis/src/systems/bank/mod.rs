@@ -20,9 +20,7 @@ use crate::workloads::{Workload, random_prefix};
 
 const SERVICE: Service = Service {
     name: "bank",
-    program: || {
-        format!("bank host --peer-secret-file {SECRET_FILE} --admin-secret-file {SECRET_FILE}")
-    },
+    program: "bank serve",
     // The initial ranges divide the keys of each workload.
     cuts: &["50", "account/00000008"],
     split_key: |random| {

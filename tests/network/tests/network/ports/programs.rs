@@ -57,9 +57,9 @@ pub(super) const ETCD: Program = Program {
 pub(super) const BANK: Program = Program {
     name: "bank",
     cluster: "bank",
-    arguments: "host --id 1 --data {data} --peer 1={host}:{peer} --listen {peer} --client-listen {client}",
-    credentials: "--peer-secret-file member.secret --admin-secret-file client.secret",
-    fails_early: false,
+    arguments: "serve --id 1 --data {data} --peer 1={host}:{peer} --peer-listen {peer} --client-listen {client}",
+    credentials: "--secret-file member.secret --client-admin-secret-file client.secret",
+    fails_early: true,
     ports: &[MEMBERS, CLIENTS],
 };
 
@@ -144,11 +144,16 @@ pub(super) const PROGRAMS: [Program; 14] = [
     Program {
         name: "disk-partitions",
         cluster: "texts",
-        arguments: "--secret-file member.secret host --id 1 --data {data} --peer 1={host}:{peer} --listen {peer} \
-            --client-listen {client}",
-        credentials: "",
-        fails_early: false,
-        ports: &[MEMBERS, ("client", Client, "member.secret")],
+        arguments: "serve --id 1 --data {data} --peer 1={host}:{peer} --client-listen {client} \
+            --gateway-listen {gateway} --http {page}",
+        credentials: SERVICE_CREDENTIALS,
+        fails_early: true,
+        ports: &[
+            MEMBERS,
+            CLIENTS,
+            PAGE,
+            ("gateway", Http("POST /v1/queries"), "client.secret"),
+        ],
     },
     Program {
         name: "examples/key_value",
