@@ -135,7 +135,7 @@ pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
 pub(crate) fn features(project: &Project) -> Result<()> {
     with_each_feature(project, &["-p", "quorate"])?;
     let sh = shell(project)?;
-    for feature in ["gateway", "program"] {
+    for feature in ["gateway", "program", "partitions"] {
         cmd!(
             sh,
             "cargo clippy -q -p quorate-service --no-default-features --features=raft,{feature} {DENY_WARNINGS...}"
