@@ -61,7 +61,7 @@ impl<S: StateMachine> Supervisor for Node<S> {
 
     fn add_health_check(&self, check: Arc<HealthCheck>) -> CheckGuard {
         CheckGuard::new(Self::add_health_check(self, move |findings| {
-            check(findings)
+            check(findings);
         }))
     }
 

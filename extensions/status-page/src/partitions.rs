@@ -321,7 +321,7 @@ struct CachedPartitions<S: Partition> {
 }
 
 impl<S: Partition> CachedPartitions<S> {
-    fn start(partitions: &Partitions<S>) -> Box<Self> {
+    fn start(partitions: &Partitions<S>) -> Box<dyn PartitionsSource> {
         Box::new(Self {
             partitions: partitions.clone(),
             readiness: HostReadiness::start(partitions),

@@ -139,7 +139,7 @@ impl Gateway {
         let access = Access::new(access, hosts);
         let check = access.admit_port(address)?.map(|condition| {
             node.add_health_check(Arc::new(move |findings| {
-                findings.conditions.push(condition.clone())
+                findings.conditions.push(condition.clone());
             }))
         });
         let server = Server::new(

@@ -620,7 +620,14 @@ impl<N> Definition<N> {
         }
         let configs = self.read_configs(self.dev_configs(), matches)?;
         self.run_members(matches, async |launcher, members| {
-            dev::start(&options, &configs, self.engine, launcher, members).await
+            Box::pin(dev::start(
+                &options,
+                &configs,
+                self.engine,
+                launcher,
+                members,
+            ))
+            .await
         })
     }
 

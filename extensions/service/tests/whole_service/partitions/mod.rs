@@ -127,7 +127,7 @@ fn flags_and_commands_of_other_shape_are_refused() {
     let mut shop = Shop::new("hosts", 1);
     for (flags, words) in [
         ("--archive archive", "shop partitions backup FILE"),
-        ("--discovery.probe-interval 1s", "unexpected argument"),
+        ("--discovery.voters-max 3", "unexpected argument"),
         ("--table.lock-timeout 1s", "unexpected argument"),
         ("--copies 2", "--copies is 2"),
         ("--cut m --hash-partitions 4", "cannot be used with"),
