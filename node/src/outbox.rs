@@ -3,7 +3,8 @@
 //! The deliverer first commits an acknowledgement, and uses its index as the fencing token. A later
 //! deliverer therefore has a higher token, on every engine and after a restore.
 //!
-//! The *deliverer* is the member that currently delivers the events.
+//! The *deliverer* is the member that currently delivers the events. It reaches them through an
+//! [`OutboxSource`], so a single group and a partition share it.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,6 +20,7 @@ use quorate_retry::Backoff;
 use serde::{Deserialize, Serialize};
 
 use crate::handle::Node;
+use crate::handle::erased::AnyNode;
 use crate::handle::request::{HealthRequest, Request};
 use crate::handle::shared::{NodeShared, is_internal_command};
 
@@ -45,7 +47,8 @@ pub struct Delivery<E> {
     pub fencing_token: u64,
 }
 
-/// The events of a state in memory, with their sequence numbers. Make it a field of the state.
+/// The events of a state in memory, with their sequence numbers. Make it a field of the state. When
+/// a partition splits, give its upper half a clone.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct OutboxQueue<E> {
     /// The sequence number of the last removed event.
@@ -101,6 +104,74 @@ impl<E> OutboxQueue<E> {
     }
 }
 
+/// The oldest events of an outbox.
+#[derive(Debug)]
+pub struct PendingEvents<E> {
+    /// Each event with its sequence number. `None` stands for an event that another group delivers,
+    /// and that is only acknowledged here.
+    pub events: Vec<(u64, Option<E>)>,
+    /// The earlier groups that have created events, oldest first. Each has the sequence number of
+    /// its last event.
+    pub origins: Vec<(ClusterId, u64)>,
+}
+
+/// The deliverer's access to the outbox in the local replica of a group. An error is a cause for
+/// the log and the health checks.
+pub trait OutboxSource: Sync {
+    /// The type of the events.
+    type Event: Send;
+
+    /// Returns the sequence number of the oldest event.
+    fn oldest(&self) -> impl Future<Output = Result<Option<u64>, String>> + Send;
+
+    /// Returns up to `count_max` of the oldest events.
+    fn pending(
+        &self,
+        count_max: usize,
+    ) -> impl Future<Output = Result<PendingEvents<Self::Event>, String>> + Send;
+
+    /// Commits the removal of the events up to `sequence`, and returns the index of that command.
+    fn acknowledge(&self, sequence: u64) -> impl Future<Output = Result<Index, String>> + Send;
+}
+
+/// The outbox of a single group.
+struct OwnOutbox<'a, S: StateMachine, D>(&'a Node<S, D>);
+
+impl<S: StateMachine + Outbox<S::Command>, D> OwnOutbox<'_, S, D> {
+    async fn read(&self, count_max: usize) -> Result<Vec<(u64, S::Event)>, String> {
+        let read = move |state: &S| state.pending(count_max).map_err(|error| error.to_string());
+        let read = self.0.read_internal(ReadLevel::AtLeast(Index::ZERO), read);
+        read.await.map_err(|error| error.to_string())?
+    }
+}
+
+impl<S: StateMachine + Outbox<S::Command>, D> OutboxSource for OwnOutbox<'_, S, D> {
+    type Event = S::Event;
+
+    async fn oldest(&self) -> Result<Option<u64>, String> {
+        Ok(self.read(1).await?.first().map(|(sequence, _)| *sequence))
+    }
+
+    async fn pending(&self, count_max: usize) -> Result<PendingEvents<S::Event>, String> {
+        let origins = self
+            .0
+            .on_applier(|applier| applier.event_origins().to_vec());
+        let origins = origins.await.map_err(|error| error.to_string())?;
+        let events = self.read(count_max).await?.into_iter();
+        let events = events
+            .map(|(sequence, event)| (sequence, Some(event)))
+            .collect();
+        Ok(PendingEvents { events, origins })
+    }
+
+    async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
+        let written = self.0.propose_internal(S::acknowledge(sequence)).await;
+        written
+            .map(|(index, _)| index)
+            .map_err(|error| error.to_string())
+    }
+}
+
 /// The progress of this member as the deliverer.
 #[derive(Default)]
 struct Progress {
@@ -140,10 +211,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     ///
     /// An outbox without progress is a [health problem](Self::health), which quotes the last error
     /// of `deliver`. So keep secrets out of that error.
-    pub async fn deliver_outbox<F, E>(
-        &self,
-        mut deliver: impl FnMut(Delivery<S::Event>) -> F,
-    ) -> Error
+    pub async fn deliver_outbox<F, E>(&self, deliver: impl FnMut(Delivery<S::Event>) -> F) -> Error
     where
         F: Future<Output = Result<(), E>>,
         E: Display,
@@ -160,14 +228,44 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
                 "clients can send the command of `Outbox::acknowledge`, and so drop events; return `true` for it from `is_internal_command`"
             );
         }
-        let mut status = self.watch();
+        deliver_from(&self.erased(), &OwnOutbox(self), deliver).await
+    }
+}
+
+/// Delivers the events of `source` like [`Node::deliver_outbox`]. `node` runs the replica that
+/// holds them.
+pub async fn deliver_from<O: OutboxSource, F, E>(
+    node: &AnyNode,
+    source: &O,
+    deliver: impl FnMut(Delivery<O::Event>) -> F,
+) -> Error
+where
+    F: Future<Output = Result<(), E>>,
+    E: Display,
+{
+    Deliverer { node, source }.run(deliver).await
+}
+
+/// A member that delivers the events of `source` whenever it has precedence.
+struct Deliverer<'a, O> {
+    node: &'a AnyNode,
+    source: &'a O,
+}
+
+impl<O: OutboxSource> Deliverer<'_, O> {
+    async fn run<F, E>(&self, mut deliver: impl FnMut(Delivery<O::Event>) -> F) -> Error
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let mut status = self.node.watch();
         let mut progress = Progress::default();
         loop {
             let elected = status
                 .wait_for(|status| rank(status).is_some() || status.stopped.is_some())
                 .await;
             let Some(own_rank) = elected.ok().and_then(|status| rank(&status)) else {
-                return self.shared().stopped();
+                return self.node.shared().stopped();
             };
             let has_changed = async {
                 let changed = status.wait_for(|status| rank(status) != Some(own_rank));
@@ -190,25 +288,26 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         &self,
         rank: u32,
         progress: &mut Progress,
-        deliver: &mut impl FnMut(Delivery<S::Event>) -> F,
+        deliver: &mut impl FnMut(Delivery<O::Event>) -> F,
     ) -> Error
     where
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let timing = self.shared().timing;
+        let timing = self.node.shared().timing;
         let backoff = Backoff::new(timing.heartbeat, BACKOFF_MAX);
         let mut delay = Duration::ZERO;
         let mut wait = None;
         loop {
-            let applied = self.shared().status.read(|status| status.applied);
-            let result = match (self.oldest_event().await, self.cluster_id()) {
+            let applied = self.node.shared().status.read(|status| status.applied);
+            let result = match (self.source.oldest().await, self.node.cluster_id()) {
                 (Ok(Some(oldest)), Some(cluster)) => {
-                    wait.get_or_insert_with(|| WaitGuard(self.shared()));
-                    report(self.shared(), OutboxReport::Oldest(oldest));
+                    wait.get_or_insert_with(|| WaitGuard(self.node.shared()));
+                    report(self.node.shared(), OutboxReport::Oldest(oldest));
                     let precedence = timing.election_timeout_max.saturating_mul(rank);
-                    self.reporting_oldest(self.shared().sleep(precedence)).await;
-                    if rank > 0 && self.oldest_event().await != Ok(Some(oldest)) {
+                    self.reporting_oldest(self.node.shared().sleep(precedence))
+                        .await;
+                    if rank > 0 && self.source.oldest().await != Ok(Some(oldest)) {
                         progress.token = None;
                         continue;
                     }
@@ -218,7 +317,8 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
                 (Ok(_), _) => {
                     wait = None;
                     drop(
-                        self.watch()
+                        self.node
+                            .watch()
                             .wait_for(|status| status.applied > applied || status.stopped.is_some())
                             .await,
                     );
@@ -226,21 +326,26 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
                 }
                 (Err(cause), _) => Err(cause),
             };
-            if self.shared().status.read(|status| status.stopped.is_some()) {
-                return self.shared().wait_until_stopped().await;
+            if self
+                .node
+                .shared()
+                .status
+                .read(|status| status.stopped.is_some())
+            {
+                return self.node.shared().wait_until_stopped().await;
             }
             if let Err(cause) = result {
                 delay = backoff.after(delay);
                 tracing::warn!(
-                    node = log_field(self.id()),
+                    node = log_field(self.node.id()),
                     ?cause,
                     "the outbox cannot be delivered; retrying in {delay:?}"
                 );
-                wait.get_or_insert_with(|| WaitGuard(self.shared()));
-                report(self.shared(), OutboxReport::Failed(cause));
+                wait.get_or_insert_with(|| WaitGuard(self.node.shared()));
+                report(self.node.shared(), OutboxReport::Failed(cause));
                 // The receiver may have seen the token of another member.
                 progress.token = None;
-                self.reporting_oldest(self.shared().sleep(delay)).await;
+                self.reporting_oldest(self.node.shared().sleep(delay)).await;
             } else {
                 delay = Duration::ZERO;
             }
@@ -257,11 +362,11 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     }
 
     async fn keep_reporting_oldest(&self) -> Infallible {
-        let node = self.shared();
+        let node = self.node.shared();
         loop {
             node.sleep(node.timing.election_timeout_max / 2).await;
             // The read is local, so it wakes no quiescent group. The deliverer reports errors.
-            if let Ok(oldest) = self.oldest_event().await {
+            if let Ok(oldest) = self.source.oldest().await {
                 report(
                     node,
                     oldest.map_or(OutboxReport::Idle, OutboxReport::Oldest),
@@ -275,7 +380,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         &self,
         cluster: ClusterId,
         progress: &mut Progress,
-        deliver: &mut impl FnMut(Delivery<S::Event>) -> F,
+        deliver: &mut impl FnMut(Delivery<O::Event>) -> F,
     ) -> Result<(), String>
     where
         F: Future<Output = Result<(), E>>,
@@ -285,13 +390,17 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
             Some(token) => token,
             None => *progress
                 .token
-                .insert(self.acknowledge(progress.delivered).await?),
+                .insert(self.source.acknowledge(progress.delivered).await?),
         };
         // Other members see progress only in acknowledgements, and take over without any.
-        let acknowledge_at = self.shared().now() + self.shared().timing.election_timeout_max / 4;
-        let origins = self.on_applier(|applier| applier.event_origins().to_vec());
-        let origins = origins.await.map_err(|error| error.to_string())?;
-        for (sequence, event) in self.pending(EVENTS_MAX).await? {
+        let acknowledge_at =
+            self.node.shared().now() + self.node.shared().timing.election_timeout_max / 4;
+        let PendingEvents { events, origins } = self.source.pending(EVENTS_MAX).await?;
+        for (sequence, event) in events {
+            let Some(event) = event else {
+                progress.delivered = sequence;
+                continue;
+            };
             let origin = origins.iter().find(|(_, last)| sequence <= *last);
             let cluster = origin.map_or(cluster, |(origin, _)| *origin);
             let idempotency_key = format!("{cluster}-{sequence}");
@@ -304,42 +413,18 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
             .await;
             delivered.map_err(|error| format!("event {sequence}: {error}"))?;
             progress.delivered = sequence;
-            report(self.shared(), OutboxReport::Delivered);
-            if self.shared().now() >= acknowledge_at {
+            report(self.node.shared(), OutboxReport::Delivered);
+            if self.node.shared().now() >= acknowledge_at {
                 break;
             }
         }
-        self.acknowledge(progress.delivered).await?;
-        match self.oldest_event().await? {
+        self.source.acknowledge(progress.delivered).await?;
+        match self.source.oldest().await? {
             Some(oldest) if oldest <= progress.delivered => Err(format!(
                 "the command of `Outbox::acknowledge` has not removed event {oldest}, or its number was used again"
             )),
             _ => Ok(()),
         }
-    }
-
-    /// Commits the removal of the events up to `sequence`, and returns the index of that entry.
-    async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
-        let written = self.propose_internal(S::acknowledge(sequence)).await;
-        written
-            .map(|(index, _)| index)
-            .map_err(|error| error.to_string())
-    }
-
-    async fn pending(&self, count_max: usize) -> Result<Vec<(u64, S::Event)>, String> {
-        let read = move |state: &S| state.pending(count_max).map_err(|error| error.to_string());
-        self.read_internal(ReadLevel::AtLeast(Index::ZERO), read)
-            .await
-            .map_err(|error| error.to_string())?
-    }
-
-    /// Returns the sequence number of the oldest event.
-    async fn oldest_event(&self) -> Result<Option<u64>, String> {
-        Ok(self
-            .pending(1)
-            .await?
-            .first()
-            .map(|(sequence, _)| *sequence))
     }
 }
 

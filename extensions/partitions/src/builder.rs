@@ -204,7 +204,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             disk: factory.host_disk(),
             lock_release: factory.lock_release(),
             start_map: start_map(host.clone(), configure_map),
-            shards: Box::new(TypedShards {
+            shards: Arc::new(TypedShards {
                 host,
                 factory,
                 configure: configure_shard,

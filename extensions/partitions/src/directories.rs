@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,7 +18,7 @@ use std::{io, iter};
 use quorate_consensus_api::internal::database::{ExportFn, Records};
 use quorate_consensus_api::{ApplyContext, Failure, GroupId, Index, LogTime, Payload};
 use quorate_durable::Access;
-use quorate_durable::internal::LockedFile;
+use quorate_durable::internal::{Claim, LockedFile};
 use quorate_lock::lock;
 use quorate_node::internal::OnDiskInternals;
 use quorate_node::{DiskError, Host, OnDisk};
@@ -150,6 +151,27 @@ impl<D: DiskPartition> Directories<D> {
         Ok(scratch)
     }
 
+    /// Writes the pages of `range` to a temporary file, within `claim`. Also returns the highest
+    /// version that a page needs.
+    fn spool_pages(
+        &self,
+        database: &D,
+        range: KeyRange,
+        bytes_max: usize,
+        mut claim: Claim,
+    ) -> Result<(Spool, u32), Failure> {
+        let mut version = 0;
+        let pages = pages_of(database, range, bytes_max).map(|page| {
+            let page = page?;
+            self.lock.share()?; // a shutdown must not wait for the remaining pages
+            claim.spend(page.command.len() as u64)?;
+            version = page.version.max(version);
+            Ok::<_, Failure>(page.command)
+        });
+        let spool = Spool::in_file(self.temporary_file()?, pages)?;
+        Ok((spool, version))
+    }
+
     /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files,
     /// it may be the only copy.
     fn set_aside(&self, group: GroupId) -> io::Result<()> {
@@ -243,23 +265,32 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
     ) -> Result<(Spool, u32), Failure> {
         let _share = self.lock.share()?;
         // Claim the space of the pages first, so that no export is made in vain.
-        let mut claim = self.disk.claim_copy_of(state)?;
+        let claim = self.disk.claim_copy_of(state)?;
         let scratch = self.create_scratch()?;
         let directory = scratch.0.join("copy");
         create_private(&directory)?;
         export(&directory)?;
         let copy = (self.open)(&directory).map_err(failure)?;
-        let mut version = 0;
-        let pages = pages_of(&copy, range, bytes_max).map(|page| {
-            let page = page?;
-            self.lock.share()?; // a shutdown must not wait for the remaining pages
-            claim.spend(page.command.len() as u64)?;
-            version = page.version.max(version);
-            Ok::<_, Failure>(page.command)
-        });
+        self.spool_pages(&copy, range, bytes_max, claim)
+    }
+
+    fn spool_snapshot(
+        &self,
+        version: u32,
+        from: &mut dyn Read,
+        bytes_max: usize,
+    ) -> Result<(Spool, u32), Failure> {
+        let _share = self.lock.share()?;
+        let scratch = self.create_scratch()?;
+        let database = database::of(&self.open_state(&scratch.0)?)?;
+        database.replace(Index::ZERO, version, from, Records::new())?;
+        let claim = self.disk.claim_copy_of(&scratch.0)?;
+        self.spool_pages(&database.view(), KeyRange::all(), bytes_max, claim)
+    }
+
+    fn temporary_file(&self) -> io::Result<File> {
         // The open file outlives its name, so that nothing is left behind.
-        let spool = Spool::in_file(File::create_new(scratch.0.join("pages"))?, pages)?;
-        Ok((spool, version))
+        File::create_new(self.create_scratch()?.0.join("file"))
     }
 
     fn migrate(&self, migration: Migration, bytes_max: usize) -> Result<Vec<EncodedPage>, Failure> {

@@ -23,7 +23,7 @@ use crate::partition::Partition;
 /// 3. **No keys for pages and deletions.** `keys` returns no key for these commands, so a client
 ///    cannot send them.
 /// 4. **Any record key.** [`record`](quorate_node::DiskStateMachine::record) accepts every `u32`. The
-///    partition stores its range and its exactly-once responses under the highest keys.
+///    partition stores its range, its responses and its idempotency keys under high keys.
 /// 5. **Stable pages.** Old variants of the page command stay in the command type, because logs and
 ///    backups contain them.
 /// 6. **Versioned pages.** All pages have the schema of their database, or of the later version

@@ -19,7 +19,7 @@ use crate::context::HostContext;
 use crate::error::Error;
 use crate::key::Key;
 use crate::partition::Partition;
-use crate::routed::{Command, OnceCommand, Query, Request};
+use crate::routed::{Command, KeyedCommand, OnceCommand, Query, Request};
 use crate::router::{Router, Sender};
 use crate::shard::Shard;
 use crate::shard::contents::AnyShard;
@@ -34,6 +34,7 @@ const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 pub(crate) enum RequestKind {
     Command,
     OnceCommand,
+    KeyedCommand,
     Query,
 }
 
@@ -120,6 +121,7 @@ impl<S: Partition> PartitionType for Typed<S> {
         match kind {
             RequestKind::Command => route::<Command<S>>(router, request).boxed(),
             RequestKind::OnceCommand => route::<OnceCommand<S>>(router, request).boxed(),
+            RequestKind::KeyedCommand => route::<KeyedCommand<S>>(router, request).boxed(),
             RequestKind::Query => route::<Query<S>>(router, request).boxed(),
         }
     }
@@ -134,6 +136,9 @@ impl<S: Partition> PartitionType for Typed<S> {
         match kind {
             RequestKind::Command => execute::<Command<S>>(context, group, request).boxed(),
             RequestKind::OnceCommand => execute::<OnceCommand<S>>(context, group, request).boxed(),
+            RequestKind::KeyedCommand => {
+                execute::<KeyedCommand<S>>(context, group, request).boxed()
+            }
             RequestKind::Query => execute::<Query<S>>(context, group, request).boxed(),
         }
     }

@@ -2,6 +2,7 @@
 
 use quorate_consensus_api::PayloadError;
 use quorate_consensus_api::internal::{Explain, Explanation};
+use quorate_node::KeyedError;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -39,6 +40,12 @@ pub enum Error {
     /// The partitions of this host were shut down, or its replica of the map has stopped. **The
     /// request had no effect.**
     Stopped,
+    /// The partition has applied another command with the same idempotency key. **The request had
+    /// no effect.**
+    KeyReused,
+    /// The partition remembers [`COUNT_MAX`](quorate_node::IdempotencyKey::COUNT_MAX) other
+    /// idempotency keys. **The request had no effect.** Retry it later.
+    TooManyKeys,
 }
 
 impl Explain for Error {
@@ -62,6 +69,8 @@ impl Explain for Error {
             Self::Stopped => Explanation::new("the partitions of this host have stopped")
                 .with_no_effect()
                 .with_remedy("ask another host"),
+            Self::KeyReused => KeyedError::KeyReused.explain(),
+            Self::TooManyKeys => KeyedError::TooManyKeys.explain(),
         }
     }
 }

@@ -12,15 +12,18 @@ use quorate_consensus_api::{GroupId, NodeId};
 use quorate_node::internal::NodeInternals;
 use quorate_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::erased::ShardHandle;
 use crate::error::Error;
-use crate::image::{ExportId, Exported, Image};
+use crate::image::{ExportId, Exported, Image, Spool};
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::mutation::mutated;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
+use crate::shard::contents::Exportable;
+use crate::shard::inheritance::{Inheritance, Inherited};
 use crate::shard::transfer::chunk_capacity;
 use crate::span::Span;
 
@@ -31,8 +34,8 @@ use crate::span::Span;
 pub(crate) struct Export {
     pub(crate) image: Image,
     /// The host that keeps the chunks.
-    host: NodeId,
-    id: ExportId,
+    pub(crate) host: NodeId,
+    pub(crate) id: ExportId,
 }
 
 /// Exports the partition that follows the keys `after`, or the first partition. Returns `None`
@@ -67,6 +70,20 @@ pub(crate) async fn read(router: &Router, export: &Export, number: u64) -> Resul
             router.context.after(router.context.config.request_deadline),
         )
         .await
+}
+
+/// Returns the part `number` of the records of an export, or `None` after the last part.
+pub(crate) async fn read_inherited(
+    router: &Router,
+    export: &Export,
+    number: usize,
+) -> Result<Option<Inherited>, Error> {
+    let request = ReadInherited {
+        id: export.id,
+        number,
+    };
+    let deadline = router.context.after(router.context.config.request_deadline);
+    router.call(export.host, request, deadline).await
 }
 
 /// Frees the chunks of an export.
@@ -119,6 +136,61 @@ pub(crate) fn chunk_bytes(router: &Router, replica: &ShardHandle) -> usize {
     router.context.config.piece_bytes_max.min(capacity / 2)
 }
 
+/// The limits of the chunks of an image, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct Sizes {
+    /// See [`chunk_bytes`].
+    pub(crate) chunk_bytes: usize,
+    /// The size above which a chunk does not fit into a command.
+    capacity: usize,
+}
+
+impl Sizes {
+    pub(crate) fn of(router: &Router, replica: &ShardHandle) -> Self {
+        Self {
+            chunk_bytes: chunk_bytes(router, replica),
+            capacity: chunk_capacity(replica.command_bytes_max()),
+        }
+    }
+
+    /// Returns the export of `image`, unless it could not be imported. Blocks.
+    pub(crate) fn exported(
+        self,
+        image: Image,
+        spool: Spool,
+        inheritance: Inheritance,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Exported, Error> {
+        let bytes = spool.chunk_bytes_max();
+        if bytes > self.capacity {
+            return Err(Error::refused(format!(
+                "a page of the keys {} takes {bytes} bytes, and could not be imported; raise `command_bytes_max`",
+                image.span
+            )));
+        }
+        Ok(Exported {
+            image,
+            spool,
+            inheritance: inheritance
+                .into_parts(self.chunk_bytes, self.capacity)
+                .collect(),
+            _permit: permit,
+        })
+    }
+}
+
+/// Reserves the room for an image on this host.
+pub(crate) fn reserve(router: &Router) -> Result<OwnedSemaphorePermit, Error> {
+    let context = &*router.context;
+    let busy = || {
+        Error::unavailable(format!(
+            "host {} has too many exports in progress",
+            context.id
+        ))
+    };
+    context.exports.reserve().ok_or_else(busy)
+}
+
 /// The request to write the image of the local replica of `group`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct BeginExport {
@@ -138,44 +210,50 @@ impl Procedure for BeginExport {
             return Ok(exported(router, id)?.image.clone());
         }
         let replica = router.replica_with_leader(group)?;
-        let busy = || {
-            Error::unavailable(format!(
-                "host {} has too many exports in progress",
-                context.id
-            ))
+        let permit = reserve(router)?;
+        let sizes = Sizes::of(router, &replica);
+        let own = replica.cluster_id();
+        let failed = move |failure| {
+            Error::unavailable(format!("group {group} cannot be exported: {failure}"))
         };
-        let permit = context.exports.reserve().ok_or_else(busy)?;
-        let capacity = chunk_capacity(replica.command_bytes_max());
-        let chunk_bytes = chunk_bytes(router, &replica);
-        let failed =
-            |failure| Error::unavailable(format!("group {group} cannot be exported: {failure}"));
-        let write = replica
-            .read(move |shard| shard.image(chunk_bytes))
+        let exportable = replica
+            .read(move |shard| shard.image(sizes.chunk_bytes, own))
             .await?
             .map_err(failed)?;
-        let write =
-            write.ok_or_else(|| Error::unavailable(format!("group {group} does not serve yet")))?;
-        let (image, spool) = replica
-            .run_blocking(|| write.run())
-            .await?
-            .map_err(failed)?;
-        let bytes = spool.chunk_bytes_max();
-        if bytes > capacity {
-            return Err(Error::refused(format!(
-                "a page of the keys {} takes {bytes} bytes, and could not be imported; raise `command_bytes_max`",
-                image.span
-            )));
-        }
-        context.exports.insert(
-            id,
-            Exported {
-                image: image.clone(),
-                spool,
-                _permit: permit,
-            },
-            context.clock.clone(),
-        );
+        let Exportable { image, inheritance } = exportable
+            .ok_or_else(|| Error::unavailable(format!("group {group} does not serve yet")))?;
+        let write = move || {
+            let (image, spool) = image.run().map_err(failed)?;
+            sizes.exported(image, spool, inheritance, permit)
+        };
+        let exported = replica.run_blocking(write).await??;
+        let image = exported.image.clone();
+        context.exports.insert(id, exported, context.clock.clone());
         Ok(image)
+    }
+}
+
+/// The request for a part of the records of the export `id`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReadInherited {
+    id: ExportId,
+    number: usize,
+}
+
+impl Procedure for ReadInherited {
+    const ID: u16 = 61;
+
+    type Output = Option<Inherited>;
+
+    #[expect(
+        clippy::unused_async_trait_impl,
+        reason = "it reads like the other implementations"
+    )]
+    async fn serve(self, router: &Router) -> Result<Option<Inherited>, Error> {
+        Ok(exported(router, self.id)?
+            .inheritance
+            .get(self.number)
+            .cloned())
     }
 }
 
@@ -235,7 +313,7 @@ fn exported(router: &Router, id: ExportId) -> Result<Arc<Exported>, Error> {
 }
 
 /// Returns the error for an export that this host no longer has.
-fn gone(router: &Router) -> Error {
+pub(crate) fn gone(router: &Router) -> Error {
     Error::unavailable(format!(
         "host {} has restarted, or the export has expired",
         router.context.id

@@ -14,8 +14,10 @@ use quorate_lock::lock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::shard::inheritance::Inherited;
 use crate::span::Span;
 use crate::timer::sleep_until;
+use crate::upload::Uploaded;
 
 /// Maximum number of images that a host keeps or writes concurrently.
 const EXPORTS_MAX: usize = 4;
@@ -193,6 +195,8 @@ pub(crate) struct ExportId {
 pub(crate) struct Exported {
     pub(crate) image: Image,
     pub(crate) spool: Spool,
+    /// The records that belong to the image.
+    pub(crate) inheritance: Vec<Inherited>,
     /// The image's share of `EXPORTS_MAX`.
     pub(crate) _permit: OwnedSemaphorePermit,
 }
@@ -200,8 +204,10 @@ pub(crate) struct Exported {
 /// The state of an export on the host that keeps its image.
 struct Entry {
     used_at: Time,
-    /// `None` after the export's end.
+    /// `None` during an upload, and after the export's end.
     exported: Option<Arc<Exported>>,
+    /// The backup of a single group that becomes this export.
+    uploaded: Option<Arc<Mutex<Uploaded>>>,
 }
 
 /// The exports of a host.
@@ -243,14 +249,36 @@ impl Exports {
 
     /// Keeps `exported` until the export ends or is idle for too long.
     pub(crate) fn insert(&self, id: ExportId, exported: Exported, clock: Arc<dyn Clock>) {
-        lock(&self.entries).insert(
-            id,
-            Entry {
-                used_at: clock.now(),
-                exported: Some(Arc::new(exported)),
-            },
-        );
-        tokio::spawn(remove_when_idle(Arc::downgrade(&self.entries), id, clock));
+        let entry = Entry {
+            used_at: clock.now(),
+            exported: Some(Arc::new(exported)),
+            // A caller that has just missed the export must still find its upload.
+            uploaded: self.get_upload(id, clock.now()),
+        };
+        self.keep(id, entry, clock);
+    }
+
+    /// Keeps `uploaded` until [`insert`](Self::insert) replaces it, or it is idle for too long.
+    pub(crate) fn insert_upload(&self, id: ExportId, uploaded: Uploaded, clock: Arc<dyn Clock>) {
+        let entry = Entry {
+            used_at: clock.now(),
+            exported: None,
+            uploaded: Some(Arc::new(Mutex::new(uploaded))),
+        };
+        self.keep(id, entry, clock);
+    }
+
+    fn keep(&self, id: ExportId, entry: Entry, clock: Arc<dyn Clock>) {
+        if lock(&self.entries).insert(id, entry).is_none() {
+            tokio::spawn(remove_when_idle(Arc::downgrade(&self.entries), id, clock));
+        }
+    }
+
+    pub(crate) fn get_upload(&self, id: ExportId, now: Time) -> Option<Arc<Mutex<Uploaded>>> {
+        let mut entries = lock(&self.entries);
+        let entry = entries.get_mut(&id)?;
+        entry.used_at = now;
+        entry.uploaded.clone()
     }
 
     pub(crate) fn get(&self, id: ExportId, now: Time) -> Option<Arc<Exported>> {

@@ -1,5 +1,6 @@
 //! Imports an image into an empty partition with the same keys, from any host: [`begin`], [`write`]
-//! for each chunk, [`load`], and [`open`]. The importer first calls [`check_format`], and passes
+//! for each chunk, [`load`], [`inherit`] for each part of its records, and [`open`].
+//! The importer first calls [`check_format`], and passes
 //! each page of an older version through [`migrate`].
 //!
 //! The partition serves nothing from `begin` until `open` or [`abort`]. `id` identifies the backup.
@@ -18,12 +19,14 @@ use crate::export::chunk_bytes;
 use crate::image::{Image, ImageFormat};
 use crate::map::Map;
 use crate::map::placement::Stage;
+use crate::origins;
 use crate::room::CheckRoom;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
 use crate::shard::backend::Migration;
 pub(crate) use crate::shard::import::ImportStage;
 use crate::shard::import::ImportStep;
+use crate::shard::inheritance::Inherited;
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::span::Span;
 
@@ -168,12 +171,25 @@ pub(crate) async fn load(router: &Router, id: u64, image: &Image) -> Result<(), 
         .map(drop)
 }
 
+/// Delivers a part of the records that belong to the loaded image.
+pub(crate) async fn inherit(
+    router: &Router,
+    id: u64,
+    span: &Span,
+    part: Inherited,
+) -> Result<(), Error> {
+    send(router, id, span, ImportStep::Inherit(part))
+        .await
+        .map(drop)
+}
+
 /// Makes the partition serve the loaded image. Returns false if the partition serves without this
 /// import: the import was aborted, or the partition is the upper half of a later split.
 pub(crate) async fn open(router: &Router, id: u64, span: &Span) -> Result<bool, Error> {
     let skip = |map: Arc<Map>| async move {
         check_hosts(router)?;
         let group = group_of(&map, span)?;
+        origins::bound(router, &map, group).await?;
         router
             .send_step(group, &ShardStep::SkipIndexes(Index::ZERO))
             .await

@@ -49,7 +49,7 @@ pub(crate) struct Launch {
     pub(crate) disk: Option<HostDisk>,
     pub(crate) lock_release: Option<LockRelease>,
     pub(crate) start_map: StartMap,
-    pub(crate) shards: Box<dyn Shards>,
+    pub(crate) shards: Arc<dyn Shards>,
 }
 
 impl Launch {
@@ -111,6 +111,7 @@ impl Launch {
             is_stopped: AtomicBool::new(false),
             disk,
             exports: Exports::default(),
+            shards: Arc::downgrade(&shards),
         });
         let router = Arc::new(Router::new(context.clone()));
         let listener_factory = listener_factory(host.clone());

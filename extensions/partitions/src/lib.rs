@@ -15,6 +15,7 @@
 //! | `remote` | Clients in other processes, and their service on the client port. |
 //! | `directories` | The databases of partitions on disk. |
 //! | `export`, `import` | The image of a partition, for backups. |
+//! | `upload` | The conversion of a single group's backup to an image. |
 //! | `admin` | The requests of operators, in the same process or on the client port. |
 //! | [`backup`] | The steps of a backup and of a restore. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
@@ -75,6 +76,7 @@ mod map;
 mod map_group;
 mod map_manager;
 mod map_replica;
+mod origins;
 mod partition;
 mod partitioned_outbox;
 mod planner;
@@ -97,6 +99,7 @@ mod statistics;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod upload;
 
 quorate_mutation::mutation_module!();
 

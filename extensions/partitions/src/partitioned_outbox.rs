@@ -3,8 +3,9 @@
 use quorate_consensus_api::Outbox;
 use quorate_node::{DiskStateMachine, OnDisk};
 
-/// An [`Outbox`] whose events each belong to a key, so that `Partitions::deliver_outbox` can
-/// deliver them. `C` is the state machine's command.
+/// An [`Outbox`] whose events each belong to a key, so that
+/// [`deliver_outbox`](crate::Partitions::deliver_outbox) can deliver them.
+/// `C` is the state machine's command.
 ///
 /// An implementation must guarantee the following, in addition to the contract of [`Outbox`]:
 /// 1. **Declared keys.** A command adds only events whose keys are among its own keys. The command

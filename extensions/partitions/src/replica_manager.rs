@@ -10,6 +10,7 @@
 //! data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,7 +18,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use quorate_consensus_api::{Failure, GroupId, NodeId, Time};
 use quorate_lock::lock;
 use quorate_node::internal::{AnyNode, GroupBuilderInternals, HostInternals, NodeInternals};
-use quorate_node::{Choice, GroupBuilder, Host};
+use quorate_node::{BackupError, Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;
 use crate::erased::ShardHandle;
@@ -28,6 +29,7 @@ use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
+use crate::upload::{Converted, Staged};
 
 /// A function that applies the user's options to a group before the group starts.
 pub(crate) type Configure<M, D, E> =
@@ -62,6 +64,16 @@ pub(crate) trait Shards: Send + Sync {
 
     /// Removes the directory of `group`, if it exists.
     fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>>;
+
+    /// See [`Factory::stage`].
+    fn stage(&self, bytes: u64) -> Result<Staged, Failure>;
+
+    /// See [`Factory::convert`].
+    fn convert(
+        &self,
+        backup: Box<dyn Read + Send>,
+        chunk_bytes: usize,
+    ) -> Result<Converted, BackupError>;
 }
 
 /// The shards of the state machine `S`, on the engine `E`.
@@ -113,13 +125,25 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
     fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move { self.factory.remove(&node, group).await })
     }
+
+    fn stage(&self, bytes: u64) -> Result<Staged, Failure> {
+        self.factory.stage(bytes)
+    }
+
+    fn convert(
+        &self,
+        backup: Box<dyn Read + Send>,
+        chunk_bytes: usize,
+    ) -> Result<Converted, BackupError> {
+        self.factory.convert(backup, chunk_bytes)
+    }
 }
 
 /// The task that keeps this host's set of replicas equal to the map's assignment.
 pub(crate) struct ReplicaManager {
     context: Arc<HostContext>,
     host: Host<(), ()>,
-    shards: Box<dyn Shards>,
+    shards: Arc<dyn Shards>,
     /// The groups whose replicas were started as [`Start::Detached`].
     detached: BTreeSet<GroupId>,
     /// The groups whose start or removal has failed with the last map, and the causes.
@@ -130,7 +154,7 @@ impl ReplicaManager {
     pub(crate) const fn new(
         context: Arc<HostContext>,
         host: Host<(), ()>,
-        shards: Box<dyn Shards>,
+        shards: Arc<dyn Shards>,
     ) -> Self {
         Self {
             context,

@@ -21,9 +21,12 @@ pub(crate) const fn failure_kind(error: &Error) -> FailureKind {
     match error {
         Error::Unavailable { .. } => FailureKind::Unavailable,
         Error::OutcomeUnknown { .. } => FailureKind::NoResponse,
-        Error::Apart | Error::Refused { .. } | Error::Unfinished { .. } | Error::Stopped => {
-            FailureKind::Permanent
-        }
+        Error::Apart
+        | Error::Refused { .. }
+        | Error::Unfinished { .. }
+        | Error::Stopped
+        | Error::KeyReused
+        | Error::TooManyKeys => FailureKind::Permanent,
     }
 }
 

@@ -11,8 +11,9 @@ use crate::map::{Map, MapEntry};
 use crate::partition::Partition;
 use crate::rpc::Order;
 use crate::shard::Shard;
+use crate::shard::keyed::KeyedOutcome;
 use crate::shard::once::OnceOutcome;
-use crate::shard::request::{Reply, ShardCommand, ShardQuery, is_once, unknown_kind};
+use crate::shard::request::{Reply, ShardCommand, ShardQuery, is_keyed, is_once, unknown_kind};
 use crate::span::Span;
 
 /// A request that the router can send to a group.
@@ -21,6 +22,9 @@ pub(crate) trait Request: Sized + Send {
 
     /// True if the request must not be executed twice.
     const IS_COMMAND: bool;
+
+    /// True for a command with an idempotency key, which may be sent again after an unknown outcome.
+    const IS_KEYED: bool = false;
 
     /// Whether concurrent requests of this type need their order on the way to another host.
     const ORDER: Order = Order::Any;
@@ -61,6 +65,11 @@ impl<S: Partition> Command<S> {
     /// Returns true for a step, and for background work of the state machine.
     pub(crate) fn is_internal(&self) -> bool {
         self.0.user_command().is_none_or(S::is_internal)
+    }
+
+    fn has_first_key_in(&self, span: &Span) -> bool {
+        let command = self.0.user_command();
+        command.is_some_and(|command| span.contains_all(S::keys(command).into_iter().take(1)))
     }
 }
 
@@ -124,10 +133,7 @@ impl<S: Partition> Request for OnceCommand<S> {
     }
 
     fn is_within(&self, span: &Span) -> bool {
-        let Self(Command(command)) = self;
-        command
-            .user_command()
-            .is_some_and(|command| span.contains_all(S::keys(command).into_iter().take(1)))
+        self.0.has_first_key_in(span)
     }
 
     fn needs_leader(&self) -> bool {
@@ -141,6 +147,50 @@ impl<S: Partition> Request for OnceCommand<S> {
     async fn execute(self, replica: ShardHandle) -> Result<Reply<Self::Output>, Error> {
         match self.0.execute(replica).await? {
             Reply::ExactlyOnce(outcome) => Ok(Reply::Done(outcome)),
+            Reply::KeysSeparated => Err(Error::Apart),
+            _ => Ok(Reply::NotServed),
+        }
+    }
+}
+
+/// A command with an idempotency key. It is routed like a [`OnceCommand`].
+pub(crate) struct KeyedCommand<S: Partition>(Command<S>);
+
+impl<S: Partition> Request for KeyedCommand<S> {
+    type Output = KeyedOutcome;
+
+    const IS_COMMAND: bool = true;
+    const IS_KEYED: bool = true;
+
+    fn decode_limited(bytes: Bytes, budget: &DecodeBudget) -> Result<Self, PayloadError> {
+        if is_keyed(&bytes) {
+            Command::decode_limited(bytes, budget).map(Self)
+        } else {
+            Err(unknown_kind())
+        }
+    }
+
+    fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
+        self.0.partition(map)
+    }
+
+    fn is_within(&self, span: &Span) -> bool {
+        self.0.has_first_key_in(span)
+    }
+
+    fn needs_leader(&self) -> bool {
+        true
+    }
+
+    fn is_internal_command(&self) -> bool {
+        self.0.is_internal_command()
+    }
+
+    async fn execute(self, replica: ShardHandle) -> Result<Reply<KeyedOutcome>, Error> {
+        match self.0.execute(replica).await? {
+            // An earlier attempt may find room later, so the retry policy must see this error.
+            Reply::Keyed(KeyedOutcome::Rejected(Error::TooManyKeys)) => Err(Error::TooManyKeys),
+            Reply::Keyed(outcome) => Ok(Reply::Done(outcome)),
             Reply::KeysSeparated => Err(Error::Apart),
             _ => Ok(Reply::NotServed),
         }

@@ -77,9 +77,12 @@ impl Router {
         let context = &*self.context;
         let deadline = deadline_max.min(context.after(context.config.request_deadline));
         let backoff = Backoff::new(BACKOFF_MIN, context.config.probe_timeout / 4);
-        let mut retry = Retry::new(retry_safety(), deadline, backoff);
+        // A remote client must learn of each attempt that may have taken effect.
+        let is_repeatable = R::IS_KEYED && sender == Sender::Service;
+        let mut retry = Retry::new(retry_safety(is_repeatable), deadline, backoff);
         loop {
-            let map = context.known_map(deadline).await?;
+            let map = context.known_map(deadline).await;
+            let map = map.map_err(|error| retry.failures.final_error(error))?;
             let failed = match self.attempt::<R>(sender, &map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
                 Ok(_) => FailedAttempt::without_response(Error::unavailable(
@@ -93,7 +96,8 @@ impl Router {
                 return Err(failed.error);
             }
             let delay = retry.record(failed.kind, failed.error, context.clock.now())?;
-            self.wait_for_newer(&map, delay, deadline).await?;
+            let waited = self.wait_for_newer(&map, delay, deadline).await;
+            waited.map_err(|error| retry.failures.final_error(error))?;
             retry.check_deadline(context.clock.now())?;
         }
     }
@@ -144,6 +148,10 @@ impl Router {
         bytes: &Bytes,
         deadline: Time,
     ) -> Attempt<R::Output> {
+        if R::IS_KEYED && !self.context.latest.can_inherit() {
+            let reason = "idempotency keys need quorate 0.1.4 or later on every host; upgrade and restart all hosts";
+            return Err(Error::unavailable(reason).into());
+        }
         let budget = DecodeBudget::new(bytes.len());
         let request = R::decode_limited(bytes.clone(), &budget).map_err(Error::unreadable)?;
         let _permit = match sender {
@@ -431,9 +439,10 @@ pub(crate) fn group_by_partition<T>(
     groups
 }
 
-/// Returns the retry safety of a routed request. A partition executes each attempt that reaches it.
-fn retry_safety() -> RetrySafety {
-    if mutated("router/unknown-outcome-repeated") {
+/// Returns the retry safety of a routed request. A partition executes each attempt that reaches it,
+/// unless the request `is_repeatable`.
+fn retry_safety(is_repeatable: bool) -> RetrySafety {
+    if is_repeatable || mutated("router/unknown-outcome-repeated") {
         return RetrySafety::Idempotent;
     }
     RetrySafety::AtMostOnce

@@ -18,10 +18,11 @@ use quorate_retry::RequestState;
 use crate::context::HostContext;
 use crate::erased::RequestKind;
 use crate::error::Error;
-use crate::export::{BeginExport, EndExport, ReadExport};
+use crate::export::{BeginExport, EndExport, ReadExport, ReadInherited};
 use crate::import::{Inspect, MigratePage, ProgramVersion};
 use crate::map::Map;
 use crate::mutation::mutated;
+use crate::origins::ReadNumbers;
 use crate::planner::procedures::{ChooseSplitKey, IsImpaired, TakeLeadership};
 use crate::reconciler::readmission::LostLogs;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
@@ -32,7 +33,8 @@ use crate::rpc::Response;
 use crate::rpc::dedup::ReceivedCommands;
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
-use crate::shard::request::{encoded, is_once};
+use crate::shard::request::{encoded, is_keyed, is_once};
+use crate::upload::{BeginUpload, ConvertUpload, WriteUpload};
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
 const CALL_BYTES: usize = 1024;
@@ -184,6 +186,9 @@ impl Server {
                     RequestState::New if is_once(&body) => {
                         self.start_request(call, group, RequestKind::OnceCommand, body);
                     }
+                    RequestState::New if is_keyed(&body) => {
+                        self.start_request(call, group, RequestKind::KeyedCommand, body);
+                    }
                     RequestState::New => {
                         self.start_request(call, group, RequestKind::Command, body);
                     }
@@ -221,6 +226,11 @@ impl Server {
             Inspect::ID => self.start::<Inspect>(call, body),
             ProgramVersion::ID => self.start::<ProgramVersion>(call, body),
             MigratePage::ID => self.start::<MigratePage>(call, body),
+            ReadNumbers::ID => self.start::<ReadNumbers>(call, body),
+            ReadInherited::ID => self.start::<ReadInherited>(call, body),
+            BeginUpload::ID => self.start::<BeginUpload>(call, body),
+            WriteUpload::ID => self.start::<WriteUpload>(call, body),
+            ConvertUpload::ID => self.start::<ConvertUpload>(call, body),
             _ => {
                 let reason = format!(
                     "host {} does not know procedure {id}; upgrade it",

@@ -4,9 +4,10 @@ mod methods;
 
 pub use quorate_replica::internal::{
     Activity, AdminRefusal, ArchiveProgress, ArchiveReport, ClockRecord, ClusterContinuation,
-    ClusterVersionInternals, CommandCheck, HealthInternals, KeyedReply, NodeConfigInternals,
-    SNAPSHOT_FAILED, UNIQUE_SESSION, UpgradeInternals, WritePipeline, approximate, byte_size,
-    caught, named_nodes, outline_of_engine, sentence,
+    ClusterVersionInternals, CommandCheck, HealthInternals, KeyEntry, KeyHeader, KeyQueues,
+    KeyedReply, Keys, NodeConfigInternals, SNAPSHOT_FAILED, SnapshotPrefix, StoredKeys,
+    UNIQUE_SESSION, UpgradeInternals, WritePipeline, approximate, byte_size, caught, named_nodes,
+    origins_of, outline_of_engine, sentence,
 };
 
 pub use self::methods::{
@@ -26,16 +27,19 @@ pub use crate::host::bundle::{groups_in_bundle, is_bundle};
 pub use crate::metrics::exposition::Exposition;
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample, MetricValue};
+pub use crate::outbox::{OutboxSource, PendingEvents, deliver_from};
 pub use crate::recovery::archive::entry_file::EntryFile;
 pub use crate::recovery::archive::head::ArchiveHead;
 pub use crate::recovery::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};
 pub use crate::recovery::archive::{Archive, ArchiveRange, ArchiveSurvey};
 pub use crate::recovery::backup::Utc;
-pub use crate::recovery::backup::format::{CheckedReader, PARTITIONS_BACKUP_MAGIC};
+pub use crate::recovery::backup::format::{
+    CheckedReader, MAGIC as GROUP_BACKUP_MAGIC, PARTITIONS_BACKUP_MAGIC,
+};
 pub use crate::recovery::backup::signature::ServiceSignature;
 pub use crate::recovery::history::{
     BackupHistory, Base, CommandFinder, EntriesUntil, History, HistoryError, HistoryInfo,
-    LoggedCommand, Loss, ParseUntilError, Until, WallTimes, entries_until,
+    LoggedCommand, Loss, ParseUntilError, Until, WallTimes, entries_until, read_backup_state,
 };
 pub use crate::recovery::replay::{
     Difference, FailedCommand, Rehearsal, RehearsalReport, Replay, ReplayError, ReplayStart, Step,

@@ -127,6 +127,7 @@ fn json_of(summary: &Summary, file: &Path) -> Value {
         "version": summary.version(),
         "taken_at_ms": summary.taken_at.0,
         "is_table": summary.is_table(),
+        "is_single_group": summary.is_single_group(),
         "partitions": summary.spans.len(),
         "keys": summary.keys,
         "data_bytes": summary.data_bytes,

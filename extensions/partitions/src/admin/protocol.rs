@@ -12,7 +12,9 @@ use crate::image::{Image, ImageFormat};
 use crate::key::Key;
 use crate::map::plan::Move;
 use crate::shard::backend::Migration;
+use crate::shard::inheritance::Inherited;
 use crate::span::Span;
+use crate::upload::Upload;
 use crate::{Plan, RecoveryPlan};
 
 /// A request of an operator. Programs of different versions exchange the variant indexes: add
@@ -73,6 +75,26 @@ pub(crate) enum AdminRequest {
         span: Span,
         migration: Migration,
     },
+    /// Returns the part `number` of the records of an export, or `None` after the last part.
+    ReadInherited {
+        export: Export,
+        number: usize,
+    },
+    /// Checks that the hosts can adopt the backup of a single group with this version. Returns the
+    /// format of its image.
+    CheckGroupVersion(u32),
+    /// Begins to upload the backup of a single group, which has this size.
+    BeginUpload {
+        bytes: u64,
+    },
+    /// Appends a chunk to an upload.
+    WriteUpload {
+        upload: Upload,
+        offset: u64,
+        chunk: Bytes,
+    },
+    /// Returns the export of a complete upload, or `None` until a host has converted it.
+    ConvertUpload(Upload),
 }
 
 /// A step of restoring a plain partition. The steps with a span return true if the restore has
@@ -96,6 +118,8 @@ pub(crate) enum RestoreStep {
     Abort(Span),
     /// Lets the stopped partition split. Both halves stay stopped.
     AllowSplits(Span),
+    /// Delivers a part of the records that belong to the loaded image.
+    Inherit(Span, Inherited),
 }
 
 /// The identity of a cluster.
@@ -151,6 +175,11 @@ impl AdminRequest {
                 | Self::PlanRecovery(_)
                 | Self::CheckFormat(_)
                 | Self::MigratePage { .. }
+                | Self::ReadInherited { .. }
+                | Self::CheckGroupVersion(_)
+                | Self::BeginUpload { .. }
+                | Self::WriteUpload { .. }
+                | Self::ConvertUpload(_)
         )
     }
 }

@@ -6,13 +6,13 @@ use quorate_consensus_api::Payload;
 
 use crate::admin::protocol::{AdminRequest, Description, RestoreStep};
 use crate::error::Error;
-use crate::export;
 use crate::handle::AnyPartitions;
 use crate::import::{self, ImportStage};
 use crate::map::plan::Move;
 use crate::report::Report;
 use crate::router::Router;
 use crate::shard::request::encode_with_header;
+use crate::{export, upload};
 
 /// Maximum bytes of a request. The largest requests are a chunk of an image, and a plan.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
@@ -77,6 +77,19 @@ pub(super) async fn execute(
         AdminRequest::ReadExport { export, number } => {
             encode(export::read(router, &export, number).await)
         }
+        AdminRequest::ReadInherited { export, number } => {
+            encode(export::read_inherited(router, &export, number).await)
+        }
+        AdminRequest::CheckGroupVersion(version) => {
+            encode(upload::check_version(router, version).await)
+        }
+        AdminRequest::BeginUpload { bytes } => encode(upload::begin(router, bytes).await),
+        AdminRequest::WriteUpload {
+            upload,
+            offset,
+            chunk,
+        } => encode(upload::write(router, &upload, offset, chunk).await),
+        AdminRequest::ConvertUpload(upload) => encode(upload::convert(router, &upload).await),
         AdminRequest::EndExport(export) => {
             export::end(router, &export).await;
             encode(Ok(()))
@@ -104,6 +117,7 @@ async fn execute_import(router: &Router, id: u64, step: RestoreStep) -> Result<B
             chunk,
         } => encode(import::write(router, id, &image, number, chunk).await),
         RestoreStep::Load(image) => encode(import::load(router, id, &image).await),
+        RestoreStep::Inherit(span, part) => encode(import::inherit(router, id, &span, part).await),
         RestoreStep::Open(span) => encode(import::open(router, id, &span).await),
         RestoreStep::Abort(span) => encode(import::abort(router, id, &span).await),
         RestoreStep::AllowSplits(span) => {

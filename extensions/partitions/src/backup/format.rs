@@ -12,8 +12,8 @@
 //!
 //! The version is 1, and integers outside of postcard are little-endian. The [`Header`] and each
 //! [`Record`] are encoded with postcard, in at most 33 MiB each. The numbers of the records are
-//! `End` 0, `Image` 1, `Chunk` 2, `Span` 3 and `Rows` 4. The spans of a backup must cover every key
-//! exactly once.
+//! `End` 0, `Image` 1, `Chunk` 2, `Span` 3, `Rows` 4 and `Inherited` 5. The spans of a backup must
+//! cover every key exactly once.
 
 use std::collections::BTreeSet;
 
@@ -29,6 +29,7 @@ use crate::backup::{Error, Summary};
 use crate::image::Image;
 use crate::key::Key;
 use crate::map::Map;
+use crate::shard::inheritance::Inherited;
 use crate::span::Span;
 
 const VERSION: u32 = 1;
@@ -63,6 +64,9 @@ pub enum Record {
     Span(Span),
     /// Keys of a table, with their encoded values.
     Rows(Vec<(Key, Bytes)>),
+    /// A part of the idempotency keys and the origins of events that belong to the last image,
+    /// which is complete.
+    Inherited(Inherited),
 }
 
 /// The state of a backup after some of its records. Writer and reader both use it, so a writer
@@ -105,6 +109,7 @@ impl Progress {
             data_bytes: 0,
             checksum: 0,
             format: None,
+            group_index: None,
             superseded: BTreeSet::new(),
         };
         Self {
@@ -134,6 +139,8 @@ impl Progress {
                 partial.chunks += 1;
                 partial.bytes += chunk.len() as u64;
             }
+            (Record::Inherited(_), false)
+                if self.partial.is_none() && !summary.spans.is_empty() => {}
             (Record::Span(span), true) => push_span(&mut summary.spans, span.clone())?,
             (Record::Rows(rows), true) => {
                 *summary.keys.as_mut()? += rows.len() as u64;

@@ -19,6 +19,7 @@ use crate::image::{Image, ImageFormat, Tally};
 use crate::impediment::Impediment;
 use crate::mutation::mutated;
 use crate::shard::backend::Migration;
+use crate::shard::inheritance::Inherited;
 use crate::span::Span;
 
 /// A step that changes the fence of a partition. Its result is true if this restore has opened the
@@ -29,7 +30,7 @@ type FenceStep = fn(Span) -> RestoreStep;
 const NOTHING_RESTORED: &str = "nothing was restored";
 
 /// The error of a step that prepares or aborts a restore.
-enum StepError {
+pub(super) enum StepError {
     /// The step has changed no fence. The outcome holds only if the earlier fences are removed.
     Refused(Explanation),
     /// The step may have changed a fence.
@@ -57,7 +58,7 @@ pub(super) struct ImageRestore<'a> {
     admin: &'a PartitionsAdmin,
     summary: &'a Summary,
     /// The newest format of the images.
-    format: ImageFormat,
+    pub(super) format: ImageFormat,
 }
 
 impl<'a> ImageRestore<'a> {
@@ -79,7 +80,7 @@ impl<'a> ImageRestore<'a> {
     }
 
     /// Checks that the hosts can import the images, and returns the version that they run.
-    async fn check_format(&self) -> Result<u32, crate::Error> {
+    pub(super) async fn check_format(&self) -> Result<u32, crate::Error> {
         self.admin
             .call(AdminRequest::CheckFormat(self.format))
             .await
@@ -120,6 +121,27 @@ impl<'a> ImageRestore<'a> {
         self.admin
             .call(AdminRequest::MigratePage { span, migration })
             .await
+    }
+
+    /// Returns the loader of `image`, for hosts that run `program_version`.
+    pub(super) fn loader<'b>(&'b self, image: &'b Image, program_version: u32) -> Loader<'b> {
+        // A state in memory migrates itself when it is restored.
+        let version = if image.is_on_disk {
+            program_version.max(image.version)
+        } else {
+            image.version
+        };
+        Loader {
+            restore: self,
+            image,
+            version,
+            sent: Tally::default(),
+        }
+    }
+
+    /// Delivers a part of the records of the loaded partition `span`.
+    pub(super) async fn inherit(&self, span: Span, part: Inherited) -> Result<(), crate::Error> {
+        self.send(RestoreStep::Inherit(span, part)).await
     }
 
     pub(super) async fn abort(&self) -> Result<(), Error> {
@@ -180,15 +202,56 @@ impl<'a> ImageRestore<'a> {
     }
 }
 
+/// Sends the chunks of an image to its partition.
+pub(super) struct Loader<'a> {
+    restore: &'a ImageRestore<'a>,
+    image: &'a Image,
+    /// The version in which the chunks are sent.
+    version: u32,
+    sent: Tally,
+}
+
+impl Loader<'_> {
+    /// Sends the next chunk of the image.
+    pub(super) async fn write(&mut self, chunk: Bytes) -> Result<(), crate::Error> {
+        let Self {
+            restore,
+            image,
+            version,
+            sent,
+        } = self;
+        for chunk in restore.migrate(image, chunk, *version).await? {
+            let number = sent.chunks;
+            sent.add(&chunk);
+            let image = image.migrated(*version, *sent);
+            restore
+                .send::<()>(RestoreStep::Write {
+                    image,
+                    number,
+                    chunk,
+                })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Loads the chunks.
+    pub(super) async fn finish(self) -> Result<(), crate::Error> {
+        let image = if self.version == self.image.version {
+            self.image.clone()
+        } else {
+            self.image.migrated(self.version, self.sent)
+        };
+        self.restore.send(RestoreStep::Load(image)).await
+    }
+}
+
 impl RestoreTarget for ImageRestore<'_> {
     /// Each partition has compared its chunks with its image.
     type Loaded = ();
 
     async fn stop(&self) -> Result<Option<Restored>, Error> {
-        self.check_format().await.map_err(|error| match error {
-            crate::Error::Refused { .. } => Error::from(refusal(error)),
-            error => error.into(),
-        })?;
+        self.check_format().await.map_err(refused_early)?;
         let spans = self.admin.spans().await?;
         if self
             .fence_first(&spans, RestoreStep::Begin)
@@ -199,7 +262,7 @@ impl RestoreTarget for ImageRestore<'_> {
             return restored.map(Some).map_err(Error::after_failed_step);
         }
         let fenced = self.fence_all(RestoreStep::Begin).await.map_err(refusal);
-        match fenced.and_then(|()| check_layout(&self.summary.spans, &spans)) {
+        match fenced.and_then(|()| check_layout(self.summary, &spans)) {
             Ok(()) => Ok(None),
             Err(error) => Err(self.undo(error).await),
         }
@@ -220,46 +283,33 @@ impl RestoreTarget for ImageRestore<'_> {
             .check_format()
             .await
             .map_err(Error::after_failed_step)?;
+        let mut last_span = None;
         while let Some(record) = records.next().await? {
-            let Record::Image(image) = record else {
-                return Err(unexpected());
+            let image = match (record, last_span.clone()) {
+                (Record::Image(image), _) => image,
+                (Record::Inherited(part), Some(span)) => {
+                    let inherited = self.inherit(span, part).await;
+                    inherited.map_err(Error::after_failed_step)?;
+                    continue;
+                }
+                _ => return Err(unexpected()),
             };
-            // A state in memory migrates itself when it is restored.
-            let version = if image.is_on_disk {
-                program_version.max(image.version)
-            } else {
-                image.version
-            };
-            let mut sent = Tally::default();
+            let mut loader = self.loader(&image, program_version);
             for _ in 0..image.chunks {
                 let Some(Record::Chunk(chunk)) = records.next().await? else {
                     return Err(unexpected());
                 };
-                let chunks = self.migrate(&image, chunk, version).await;
-                for chunk in chunks.map_err(Error::after_failed_step)? {
-                    let number = sent.chunks;
-                    sent.add(&chunk);
-                    let write = RestoreStep::Write {
-                        image: image.migrated(version, sent),
-                        number,
-                        chunk,
-                    };
-                    self.send::<()>(write)
-                        .await
-                        .map_err(Error::after_failed_step)?;
-                }
+                loader
+                    .write(chunk)
+                    .await
+                    .map_err(Error::after_failed_step)?;
             }
-            let image = if version == image.version {
-                image
-            } else {
-                image.migrated(version, sent)
-            };
-            self.send::<()>(RestoreStep::Load(image.clone()))
-                .await
-                .map_err(Error::after_failed_step)?;
+            loader.finish().await.map_err(Error::after_failed_step)?;
             if mutated("restore/opened-before-all-are-loaded") {
-                self.send::<bool>(RestoreStep::Open(image.span)).await?;
+                self.send::<bool>(RestoreStep::Open(image.span.clone()))
+                    .await?;
             }
+            last_span = Some(image.span);
         }
         Ok(())
     }
@@ -277,6 +327,14 @@ impl RestoreTarget for ImageRestore<'_> {
     }
 }
 
+/// Converts the error of a check that precedes all changes.
+pub(super) fn refused_early(error: crate::Error) -> Error {
+    match error {
+        crate::Error::Refused { .. } => refusal(error).into(),
+        error => error.into(),
+    }
+}
+
 /// Converts the error of fencing a partition. Only a refusal proves that this call has not fenced
 /// the partition.
 fn refusal(error: crate::Error) -> StepError {
@@ -288,9 +346,13 @@ fn refusal(error: crate::Error) -> StepError {
     }
 }
 
-/// Checks that splits can give the `cluster` exactly the spans of the `backup`.
-fn check_layout(backup: &[Span], cluster: &[Span]) -> Result<(), StepError> {
+/// Checks that splits can give the `cluster` exactly the spans of the backup.
+pub(super) fn check_layout(summary: &Summary, cluster: &[Span]) -> Result<(), StepError> {
+    let backup = &summary.spans[..];
     let problem = match (backup.first(), cluster.first()) {
+        _ if summary.is_single_group() && backup != cluster => {
+            "the backup of a single group becomes one range; start the new cluster with ranges and without boundaries, and split it after the restore".to_owned()
+        }
         (Some(Span::Slot { count, .. }), _) if backup != cluster => {
             format!(
                 "the backup has {count} hash partitions; start the new cluster with `by_hash({count})`"

@@ -12,6 +12,7 @@ use crate::backup::{Error, Restored, Summary};
 use crate::export::Export;
 use crate::handle::Partitions;
 use crate::partition::Partition;
+use crate::shard::inheritance::Inherited;
 
 /// Maximum number of exports of one partition. An export fails if its host does.
 const EXPORTS_MAX: usize = 5;
@@ -71,9 +72,10 @@ impl PartitionsAdmin {
     /// `to` is a file, the caller must sync it.
     ///
     /// The backup handles one partition at a time, and survives leader changes and the failure of a
-    /// host. The caller holds one chunk in memory. One host at a time keeps the image of a
-    /// partition: in memory, or in a temporary file for a state on disk. The backup omits the
-    /// responses by which partitions recognize the retries of remote clients.
+    /// host. The caller holds one chunk and the idempotency keys of one partition in memory. One
+    /// host at a time keeps the image of a partition: in memory, or in a temporary file for a state
+    /// on disk. The backup omits the responses by which partitions recognize the retries of remote
+    /// clients without idempotency keys.
     ///
     /// # Errors
     /// [`Error::Failed`] if a partition is unavailable, or for a table, which has its own backup.
@@ -119,6 +121,11 @@ impl PartitionsAdmin {
     /// so it must have no other boundaries. With hash partitions, it must have the same number of
     /// partitions. No partition serves until all partitions have their data.
     ///
+    /// The backup of a single group becomes the only range, with its timers, events and idempotency
+    /// keys. One host converts it first, and needs room for three copies of the state. Partitions on
+    /// disk accept a group in memory if they implement
+    /// [`import`](quorate_node::DiskStateMachine::import).
+    ///
     /// The hosts may run a later version of the state machine than the backup has. The data is
     /// then loaded at its own version, and migrated as in an upgrade.
     ///
@@ -151,6 +158,9 @@ impl PartitionsAdmin {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<Restored, Error> {
+        if let Some(index) = summary.group_index {
+            return self.adopt(summary, index, backup).await;
+        }
         restore_onto(
             self,
             &ImageRestore::new(self, summary).await?,
@@ -178,6 +188,11 @@ impl PartitionsAdmin {
         export: &Export,
         writer: &mut Writer<W>,
     ) -> Result<Copied, Error> {
+        // A complete image cannot be superseded, so nothing may fail after its last chunk.
+        let inheritance = match self.inheritance_of(export).await {
+            Ok(inheritance) => inheritance,
+            Err(error) => return Ok(Copied::Partly(error)),
+        };
         writer.append(&Record::Image(export.image.clone())).await?;
         for number in 0..export.image.chunks {
             match self
@@ -191,6 +206,30 @@ impl PartitionsAdmin {
                 Err(error) => return Ok(Copied::Partly(error)),
             }
         }
+        for part in inheritance {
+            writer.append(&Record::Inherited(part)).await?;
+        }
         Ok(Copied::Completely)
+    }
+
+    /// Returns the records that belong to the image of `export`.
+    pub(super) async fn inheritance_of(
+        &self,
+        export: &Export,
+    ) -> Result<Vec<Inherited>, crate::Error> {
+        let mut parts = Vec::new();
+        loop {
+            let request = AdminRequest::ReadInherited {
+                export: export.clone(),
+                number: parts.len(),
+            };
+            match self.call(request).await {
+                Ok(Some(part)) => parts.push(part),
+                Ok(None) => return Ok(parts),
+                // A cluster with a host of release 0.1.3 has no such records.
+                Err(crate::Error::Refused { .. }) if parts.is_empty() => return Ok(parts),
+                Err(error) => return Err(error),
+            }
+        }
     }
 }

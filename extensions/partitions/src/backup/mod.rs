@@ -4,8 +4,10 @@
 //! [`Partitions::backup`](crate::Partitions::backup) takes a backup, [`Summary::verify`] checks a
 //! backup, and [`Partitions::restore`](crate::Partitions::restore) restores a backup.
 //! [`PartitionsAdmin`](crate::PartitionsAdmin) does the same from another process. A table of
-//! `quorate-transactions` has its own methods, and uses the same format.
+//! `quorate-transactions` has its own methods, and uses the same format. A restore also accepts the
+//! backup of a single group, which becomes the first range.
 
+mod adoption;
 pub(crate) mod format;
 mod image_restore;
 pub(crate) mod images;
@@ -17,17 +19,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use quorate_consensus_api::LogTime;
 use quorate_consensus_api::internal::{Explain, Explanation};
-use quorate_node::BackupError;
-use quorate_node::internal::{Utc, byte_size};
+use quorate_consensus_api::{Index, LogTime};
+use quorate_node::internal::{GROUP_BACKUP_MAGIC, Utc, byte_size};
+use quorate_node::{BackupError, BackupInfo};
 use quorate_text::printable;
 use thiserror::Error;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 pub use self::restore::Restored;
 use crate::backup::format::Reader;
 use crate::image::ImageFormat;
+use crate::key::KeyRange;
 use crate::span::Span;
 
 /// The description of a complete backup. Its `Display` output is meant for operators.
@@ -54,6 +57,8 @@ pub struct Summary {
     pub checksum: u32,
     /// The newest format of the images. `None` for a table.
     pub(crate) format: Option<ImageFormat>,
+    /// The last entry in the backup of a single group. `None` for a backup of partitions.
+    pub(crate) group_index: Option<Index>,
     /// The record numbers of the images that lack chunks, because their export failed and was
     /// repeated.
     pub(crate) superseded: BTreeSet<u64>,
@@ -61,14 +66,50 @@ pub struct Summary {
 
 impl Summary {
     /// Reads a whole backup, and verifies its checksums and that its partitions cover every key.
-    /// Holds one record in memory at a time.
+    /// Holds one record in memory at a time. The backup of a single group counts as one range.
     ///
     /// # Errors
     /// [`Error::File`] with the kind and the position of the fault.
-    pub async fn verify(backup: impl AsyncRead + Unpin) -> Result<Self, Error> {
+    pub async fn verify(mut backup: impl AsyncRead + Unpin) -> Result<Self, Error> {
+        let mut magic = Vec::new();
+        let mut start = (&mut backup).take(GROUP_BACKUP_MAGIC.len() as u64);
+        let read = start.read_to_end(&mut magic).await;
+        read.map_err(|error| BackupError::Io {
+            bytes: magic.len() as u64,
+            source: Arc::new(error),
+        })?;
+        let backup = (&magic[..]).chain(backup);
+        if magic == GROUP_BACKUP_MAGIC {
+            return Ok(Self::of_group(BackupInfo::read(backup).await?));
+        }
         let mut reader = Reader::open(backup).await?;
         while reader.next().await?.is_some() {}
         Ok(reader.end().await?)
+    }
+
+    fn of_group(info: BackupInfo) -> Self {
+        Self {
+            cluster: info.cluster.to_string(),
+            service: info.service,
+            taken_at: info.taken_at,
+            timestamp: None,
+            spans: vec![Span::Range(KeyRange::all())],
+            keys: None,
+            data_bytes: info.state_bytes,
+            checksum: info.checksum,
+            // The hosts convert the state to their own storage.
+            format: Some(ImageFormat {
+                version: info.version.machine,
+                is_on_disk: false,
+            }),
+            group_index: Some(info.index),
+            superseded: BTreeSet::new(),
+        }
+    }
+
+    /// Returns true for the backup of a single group.
+    pub const fn is_single_group(&self) -> bool {
+        self.group_index.is_some()
     }
 
     /// Returns true for the backup of a table of `quorate-transactions`.
@@ -105,6 +146,11 @@ impl fmt::Display for Summary {
         )?;
         match self.keys {
             Some(keys) => writeln!(f, "a table, consistent at one timestamp; keys: {keys}")?,
+            None if self.is_single_group() => writeln!(
+                f,
+                "a single group of {service}, version {}, which is restored as one range",
+                self.version().unwrap_or(0)
+            )?,
             None => writeln!(
                 f,
                 "partitions of {service}, version {}, each consistent separately",

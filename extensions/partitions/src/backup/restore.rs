@@ -24,6 +24,8 @@ use crate::span::Span;
 
 /// Maximum number of partitions that a restore changes concurrently.
 const CONCURRENCY_MAX: usize = 16;
+/// The cause of the error for a backup that differs from its summary.
+pub(super) const CHANGED: &str = "the backup has changed since it was verified";
 
 /// What a successful restore has done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,9 +127,7 @@ impl<'a, R: AsyncRead + AsyncSeek + Unpin> Records<'a, R> {
         if let Some(reader) = self.reader.take()
             && reader.end().await? != *self.summary
         {
-            return Err(Error::failed(
-                "the backup has changed since it was verified",
-            ));
+            return Err(Error::failed(CHANGED));
         }
         Ok(None)
     }
@@ -151,7 +151,11 @@ pub async fn check_may_restore(admin: &PartitionsAdmin, backup: &Summary) -> Res
     }
     Err(Error::failed(format!(
         "the backup holds {}, and the cluster holds {}; restore it onto a cluster of the same service",
-        kind(backup.is_table()),
+        if backup.is_single_group() {
+            "a single group"
+        } else {
+            kind(backup.is_table())
+        },
         kind(is_table)
     )))
 }

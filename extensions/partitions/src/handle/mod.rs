@@ -2,6 +2,7 @@
 
 mod administration;
 mod balancing;
+mod outbox;
 mod recovery;
 mod replacement;
 
@@ -14,8 +15,8 @@ use futures::future::{BoxFuture, Shared, join_all};
 use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use quorate_consensus_api::{Clock, NodeId, Time};
 use quorate_lock::lock;
-use quorate_node::Host;
-use quorate_node::internal::Erased;
+use quorate_node::internal::{Erased, key_hashes};
+use quorate_node::{Host, IdempotencyKey, KeyedResponse};
 use tokio::task::{AbortHandle, JoinHandle};
 
 use crate::context::HostContext;
@@ -24,10 +25,11 @@ use crate::error::Error;
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::partition::Partition;
-use crate::routed::{Command, Query};
+use crate::routed::{Command, KeyedCommand, Query};
 use crate::router::{Router, Sender, group_by_partition};
 use crate::scan::scan;
-use crate::shard::request::{command_bytes, query_bytes};
+use crate::shard::keyed::KEYED_RETRIES_TIMEOUT;
+use crate::shard::request::{command_bytes, encode_with_header, keyed_bytes, query_bytes};
 use crate::span::Span;
 
 /// One host's handle to the partitions of a cluster. Cheap to clone. The host's replicas stop when
@@ -150,6 +152,33 @@ impl<S: Partition> Partitions<S> {
     /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
         self.route_command(command, Time::MAX).await
+    }
+
+    /// Executes a command at most once for `key`, like
+    /// [`Node::propose_with_key`](quorate_node::Node::propose_with_key). A retry gets the response
+    /// of the first attempt, on any host, and after splits, moves and restores. The call itself
+    /// retries after a lost response.
+    ///
+    /// The partition of the command's first key remembers `key`, and has the limits of a single
+    /// group. So a command for another partition does not notice that it reuses `key`. The `index`
+    /// of the result is that of the [`ApplyContext`](quorate_consensus_api::ApplyContext).
+    ///
+    /// # Errors
+    /// As for [`propose`](Self::propose), and [`Error::KeyReused`] or [`Error::TooManyKeys`]. After
+    /// any error, it is safe to repeat the call for [`IdempotencyKey::RETENTION`].
+    pub async fn propose_with_key(
+        &self,
+        key: &IdempotencyKey,
+        command: S::Command,
+    ) -> Result<KeyedResponse<S::Response>, Error> {
+        let encoded = encode_with_header(&[], &command).map_err(Error::unreadable)?;
+        let bytes = keyed_bytes(&key_hashes(key, &encoded), &encoded);
+        drop((command, encoded));
+        let deadline = self.context().after(KEYED_RETRIES_TIMEOUT);
+        let outcome = self
+            .router()
+            .route::<KeyedCommand<S>>(Sender::Service, bytes, deadline);
+        outcome.await?.decode_response()
     }
 
     pub(crate) async fn route_command(

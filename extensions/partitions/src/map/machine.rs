@@ -74,6 +74,12 @@ impl LatestMap {
         self.version() >= VERSION
     }
 
+    /// Returns true once all hosts know idempotency keys, acknowledgements, and the steps that pass
+    /// them to a new group. They came with the step `SkipIndexes`.
+    pub(crate) fn can_inherit(&self) -> bool {
+        self.can_skip_indexes()
+    }
+
     /// Publishes a committed map that this host's log may lack, if it is newer than the current
     /// map.
     pub(crate) fn offer(&self, map: Arc<Map>) {

@@ -30,6 +30,7 @@ use crate::map::change::Change;
 use crate::map::placement::Stage;
 use crate::map::{MapEntry, Split};
 use crate::mutation::mutated;
+use crate::origins;
 use crate::reconciler::take_step;
 use crate::room::{self, CheckRoom};
 use crate::router::Router;
@@ -251,16 +252,24 @@ impl Transfer<'_> {
         }
     }
 
-    /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
+    /// Sends the responses and the inheritance, and then the keys. Returns `Ok` only once the new
+    /// group has opened.
     async fn run(&self) -> Result<(), TransferError> {
         let source = self.source;
         let span = self.span.clone();
         let chunk_bytes = self.chunk_bytes();
-        let (contents, skipped, import) = self
+        let own = self.replica.cluster_id();
+        let can_inherit = self.router.context.latest.can_inherit();
+        let (contents, inheritance, skipped, import) = self
             .replica
             .read_at(LOCAL, move |shard| {
                 let contents = shard.contents(source, &span, chunk_bytes);
-                (contents, shard.skipped_indexes(), shard.splitting_import())
+                (
+                    contents,
+                    shard.inheritance(own, can_inherit),
+                    shard.skipped_indexes(),
+                    shard.splitting_import(),
+                )
             })
             .await?;
         let Contents {
@@ -298,7 +307,14 @@ impl Transfer<'_> {
             });
             self.deliver(stream::iter(deliveries).boxed()).await?;
         }
-        let has_opened = match snapshot {
+        let inheritance = inheritance.map_err(|failure| self.unreadable(&failure))?;
+        let parts = inheritance.into_parts(
+            chunk_bytes,
+            chunk_capacity(self.replica.command_bytes_max()),
+        );
+        let deliveries = parts.map(|part| Ok((ShardStep::Inherit(part), Progress::Wants(0))));
+        self.deliver(stream::iter(deliveries).boxed()).await?;
+        let mut progress = match snapshot {
             Some(snapshot) => {
                 let chunks = self
                     .replica
@@ -309,14 +325,22 @@ impl Transfer<'_> {
             }
             None => self.send_pages().await?,
         };
-        if has_opened {
+        if progress == Some(Progress::Received) {
+            let map = self.router.context.latest.get();
+            progress = origins::bound(self.router, &map, self.new_group).await?;
+        }
+        if progress == Some(Progress::Done) {
             return Ok(());
         }
         Err(Error::unavailable(format!("group {} has not opened", self.new_group)).into())
     }
 
-    /// Sends a state in memory. Returns true if the new group has opened.
-    async fn send_snapshot(&self, version: u32, chunks: Vec<Bytes>) -> Result<bool, TransferError> {
+    /// Sends a state in memory. Returns the response of a new group that has all keys.
+    async fn send_snapshot(
+        &self,
+        version: u32,
+        chunks: Vec<Bytes>,
+    ) -> Result<Option<Progress>, TransferError> {
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
         let step = |offset, bytes| ShardStep::Take {
             manifest: manifest.clone(),
@@ -324,15 +348,13 @@ impl Transfer<'_> {
             bytes,
         };
         // The response to an empty chunk gives the offset that an earlier attempt has reached.
-        let Progress::Wants(reached) = self
-            .router
-            .send_step(self.new_group, &step(0, Bytes::new()))
-            .await?
-        else {
-            return Ok(true);
+        let probe = step(0, Bytes::new());
+        let reached = match self.router.send_step(self.new_group, &probe).await? {
+            Progress::Wants(reached) => reached,
+            other => return Ok(Some(other)),
         };
         if mutated("reconciler/released-too-early") {
-            return Ok(true);
+            return Ok(Some(Progress::Done));
         }
         let deliveries = with_offsets(chunks)
             .filter(|chunk| chunk.end > reached)
@@ -347,8 +369,8 @@ impl Transfer<'_> {
         self.deliver(stream::iter(deliveries).boxed()).await
     }
 
-    /// Sends a state on disk. Returns true if the new group has opened.
-    async fn send_pages(&self) -> Result<bool, TransferError> {
+    /// Sends a state on disk. Returns the response of a new group that has all keys.
+    async fn send_pages(&self) -> Result<Option<Progress>, TransferError> {
         let version = self
             .replica
             .read_at(LOCAL, |shard| shard.program_version())
@@ -378,7 +400,7 @@ impl Transfer<'_> {
                 );
                 return Err(TransferError::Impossible(Error::unavailable(cause)));
             }
-            _ => return Ok(true),
+            other => return Ok(Some(other)),
         };
         let pages = stream::try_unfold(Some(reached), |start| {
             let range = start.map(|start| KeyRange {
@@ -514,13 +536,13 @@ impl Transfer<'_> {
         deliveries.collect()
     }
 
-    /// Sends the steps in order, with up to `inflight_pieces_max` steps in flight. Returns true if
-    /// the new group has opened. Fails if a chunk was lost or reordered; the next attempt continues
-    /// at that chunk.
+    /// Sends the steps in order, with up to `inflight_pieces_max` steps in flight. Returns the
+    /// response of a new group that has all keys. Fails if a chunk was lost or reordered; the next
+    /// attempt continues at that chunk.
     async fn deliver(
         &self,
         deliveries: BoxStream<'_, Result<Delivery, TransferError>>,
-    ) -> Result<bool, TransferError> {
+    ) -> Result<Option<Progress>, TransferError> {
         let context = &*self.router.context;
         let send = |(step, accepted): Delivery| async move {
             Ok::<_, TransferError>((
@@ -534,7 +556,7 @@ impl Transfer<'_> {
             .boxed();
         while let Some(response) = responses.try_next().await? {
             match response {
-                (Progress::Done, _) => return Ok(true),
+                (last @ (Progress::Done | Progress::Received), _) => return Ok(Some(last)),
                 _ if matches!(self.source, Source::SealedFor(_))
                     && !context.leads(self.replica.group()) =>
                 {
@@ -552,7 +574,7 @@ impl Transfer<'_> {
                 }
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     fn unreadable(&self, failure: &Failure) -> Error {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_client::{ClientCredentials, Permission};
 use quorate_consensus_api::{Clock, GroupId, NodeId, Payload, Time};
+use quorate_node::internal::key_hashes;
+use quorate_node::{IdempotencyKey, KeyedResponse};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -23,6 +25,7 @@ use crate::remote::protocol::Operation;
 use crate::remote::sequences::Sequences;
 use crate::router::group_by_partition;
 use crate::scan::scan;
+use crate::shard::keyed::{KEYED_RETRIES_TIMEOUT, KeyedOutcome};
 use crate::shard::once::OnceOutcome;
 use crate::shard::request::encode_with_header;
 use crate::span::Span;
@@ -181,6 +184,31 @@ impl<S: Partition> RemotePartitions<S> {
             in_flight.reissue(now_ms, clock.wall());
             operation = operation_with(in_flight.id);
         }
+    }
+
+    /// Executes a command at most once for `key`, like
+    /// [`Partitions::propose_with_key`](crate::Partitions::propose_with_key). Unlike with
+    /// [`propose`](Self::propose), another client or a restarted process can repeat the command.
+    ///
+    /// # Errors
+    /// As for [`Partitions::propose_with_key`](crate::Partitions::propose_with_key).
+    pub async fn propose_with_key(
+        &self,
+        key: &IdempotencyKey,
+        command: S::Command,
+    ) -> Result<KeyedResponse<S::Response>, Error> {
+        let group = self.group_of(S::keys(&command));
+        let bytes = encode(&command)?;
+        drop(command);
+        let operation = Operation::CommandWithKey {
+            key: key_hashes(key, &bytes),
+            command: bytes,
+        };
+        let dispatcher = self.dispatcher();
+        let deadline = dispatcher.clock.now() + KEYED_RETRIES_TIMEOUT;
+        let mut attempts = dispatcher.attempts(&operation, deadline);
+        let result = dispatcher.send(group, operation, &mut attempts).await?;
+        decode::<KeyedOutcome>(result, true)?.decode_response()
     }
 
     /// Executes a command at most once, like [`Partitions::propose`](crate::Partitions::propose).

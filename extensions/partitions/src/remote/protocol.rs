@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_client::{ExtensionRequest, Permission};
 use quorate_consensus_api::{ClusterId, GroupId, LogTime, NodeId};
+use quorate_node::internal::KeyHashes;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
@@ -55,6 +56,10 @@ pub(crate) enum Operation {
     /// Requests the host's [`ClientSchema`](quorate_client::ClientSchema). A host of release 0.1.3
     /// refuses the request.
     Schema,
+    /// Executes a command unless its partition knows this idempotency key. The result is a
+    /// [`KeyedOutcome`](crate::shard::keyed::KeyedOutcome). A host of release 0.1.3 refuses the
+    /// request.
+    CommandWithKey { key: KeyHashes, command: Bytes },
 }
 
 impl Operation {
@@ -65,6 +70,9 @@ impl Operation {
             Self::Query { query: payload, .. }
             | Self::Command(payload)
             | Self::Call(payload)
+            | Self::CommandWithKey {
+                command: payload, ..
+            }
             | Self::CommandOnce {
                 command: payload, ..
             } => payload.len(),
@@ -75,7 +83,10 @@ impl Operation {
     pub(crate) const fn is_command(&self) -> bool {
         matches!(
             self,
-            Self::Command(_) | Self::CommandOnce { .. } | Self::Call(_)
+            Self::Command(_)
+                | Self::CommandOnce { .. }
+                | Self::CommandWithKey { .. }
+                | Self::Call(_)
         )
     }
 }

@@ -15,7 +15,7 @@ use crate::map::Map;
 use crate::map_replica::HealthCheck;
 use crate::remote::policy::{AnyPolicy, NO_CALLS};
 use crate::remote::protocol::{Addresses, Description, Operation, Request, Response};
-use crate::shard::request::{command_bytes, encoded, query_bytes};
+use crate::shard::request::{command_bytes, encoded, keyed_bytes, query_bytes};
 
 /// Lower bound of the size limit of a command or a query. The limit of the log does not apply to
 /// queries.
@@ -129,6 +129,10 @@ impl Service {
                     .propose_once(id, &self.admit(command, granted).await?)
                     .await
             }
+            Operation::CommandWithKey { key, command } => {
+                let bytes = keyed_bytes(&key, &self.admit(command, granted).await?);
+                router.route_encoded(RequestKind::KeyedCommand, bytes).await
+            }
             Operation::Call(request) => match &self.policy {
                 Some(policy) => policy.call(request).await,
                 None => Err(Error::refused(NO_CALLS)),
@@ -207,7 +211,7 @@ impl Extension for Service {
             | Operation::Query { .. } => Permission::Read,
             Operation::Command(command) => self.permission_of(command),
             // The partition stores a record of the command, whatever the command does.
-            Operation::CommandOnce { command, .. } => {
+            Operation::CommandOnce { command, .. } | Operation::CommandWithKey { command, .. } => {
                 self.permission_of(command).max(Permission::Write)
             }
             Operation::Call(_) => Permission::Write,

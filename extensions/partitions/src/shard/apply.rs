@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use quorate_consensus_api::internal::database::Execute;
 use quorate_consensus_api::{ApplyContext, Failure, Payload};
+use quorate_node::internal::{KeyHeader, KeyedReply, Keys};
 
 use crate::chunks::ChunkReader;
 use crate::key::{Key, KeyRange};
@@ -11,6 +12,7 @@ use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::backend::{Disk, Empty};
 use crate::shard::import::Import;
+use crate::shard::keyed::KeyedOutcome;
 use crate::shard::metadata::Metadata;
 use crate::shard::once::{OnceOutcome, RequestId};
 use crate::shard::request::{CommandKind, Reply, ShardCommand, encode_with_header};
@@ -23,6 +25,7 @@ pub(super) struct Applying<'a, S: Partition> {
     pub(super) at: ApplyContext,
     pub(super) metadata: &'a mut Metadata,
     pub(super) responses: &'a mut Responses,
+    pub(super) keys: &'a mut Keys,
     pub(super) usage: &'a Usage,
     pub(super) user: UserState<'a, S>,
 }
@@ -55,6 +58,7 @@ impl<S: Partition> Applying<'_, S> {
             .index
             .0
             .saturating_add(self.metadata.skipped_indexes);
+        self.keys.expire(self.at.time);
         let bytes = command.len();
         match command.kind {
             CommandKind::Command(command) => {
@@ -70,6 +74,10 @@ impl<S: Partition> Applying<'_, S> {
                 }
             }
             CommandKind::ExactlyOnce(id, command) => self.apply_once(id, command, bytes),
+            CommandKind::Keyed(header, command) => self.apply_keyed(header, command, bytes),
+            CommandKind::Acknowledgement(skipped, command) => {
+                self.acknowledge(skipped, command, bytes)
+            }
             CommandKind::Step(step) => {
                 self.usage.count_replacement();
                 self.step(step).map(Reply::Step)
@@ -85,13 +93,9 @@ impl<S: Partition> Applying<'_, S> {
         command: S::Command,
         bytes: usize,
     ) -> Result<Reply<S::Response>, Failure> {
-        let served = self.metadata.served();
-        let Some(span) =
-            served.filter(|span| span.contains_all(S::keys(&command).into_iter().take(1)))
-        else {
+        let Some(has_all_keys) = self.serves_further_keys(&command) else {
             return Ok(Reply::NotServed);
         };
-        let has_all_keys = span.contains_all(S::keys(&command));
         let outcome = match self.responses.admit(id, self.at.time) {
             Admission::Applied(response) => match response.map(S::Response::decode) {
                 Some(Ok(response)) => OnceOutcome::Applied(response),
@@ -109,8 +113,43 @@ impl<S: Partition> Applying<'_, S> {
         Ok(Reply::ExactlyOnce(outcome))
     }
 
+    /// Applies a command unless its idempotency key is known or has no room. Like the record of
+    /// [`apply_once`](Self::apply_once), the key is in the group of the command's first key.
+    fn apply_keyed(
+        &mut self,
+        header: KeyHeader,
+        command: S::Command,
+        bytes: usize,
+    ) -> Result<Reply<S::Response>, Failure> {
+        let Some(has_all_keys) = self.serves_further_keys(&command) else {
+            return Ok(Reply::NotServed);
+        };
+        let reply = match self.keys.reply_without_applying(header) {
+            Some(reply) => reply,
+            None if !has_all_keys => return Ok(Reply::KeysSeparated),
+            None => {
+                let response = encode_with_header(&[], &self.execute(command, bytes)?).ok();
+                self.keys.insert(header, self.at.time, response.as_deref());
+                KeyedReply::Applied(response)
+            }
+        };
+        Ok(Reply::Keyed(KeyedOutcome::of(self.at.index, reply)))
+    }
+
+    /// Returns whether the shard serves all keys of `command`, or `None` if it does not serve the
+    /// first key.
+    fn serves_further_keys(&self, command: &S::Command) -> Option<bool> {
+        let span = self.metadata.served()?;
+        let has_first = span.contains_all(S::keys(command).into_iter().take(1));
+        has_first.then(|| span.contains_all(S::keys(command)))
+    }
+
     /// Applies a command to the user's state. `bytes` is the size of its encoding.
-    fn execute(&mut self, command: S::Command, bytes: usize) -> Result<S::Response, Failure> {
+    pub(super) fn execute(
+        &mut self,
+        command: S::Command,
+        bytes: usize,
+    ) -> Result<S::Response, Failure> {
         self.usage.count_command(bytes);
         // The state may no longer be empty, so an import that has not fenced it must begin again.
         self.metadata

@@ -64,15 +64,27 @@ impl<S: Partition> Applying<'_, S> {
                     self.user.restore(image.version, mem::take(chunks))?;
                 }
                 self.metadata.import = Some(Import::Loaded { id });
+                self.forget_inheritance();
+            }
+            (ImportStep::Inherit(part), ImportStage::Loaded, _) => {
+                if let Err(refusal) = self.inherit(part) {
+                    return Ok(refusal);
+                }
+            }
+            (ImportStep::Open, ImportStage::Loaded, _) if self.metadata.events.is_unbounded() => {
+                return refused("has not bounded the origins of its events; repeat the restore");
             }
             (ImportStep::Open, ImportStage::Loaded, import) => {
                 *import = Some(Import::Opened { id });
                 // The image may contain the effect of any earlier request, but has no records.
                 self.responses.forget_all(self.at.time);
             }
-            (ImportStep::Open, ..) => return refused("has not loaded its image"),
+            (ImportStep::Open | ImportStep::Inherit(_), ..) => {
+                return refused("has not loaded its image");
+            }
             (ImportStep::Abort, _, import) => {
                 *import = None;
+                self.forget_inheritance();
                 return self
                     .user
                     .clear(self.at, span.bounds())

@@ -2,7 +2,7 @@
 //! receives that half in the new group.
 
 use bytes::Bytes;
-use quorate_consensus_api::{Failure, GroupId};
+use quorate_consensus_api::{Failure, GroupId, Index};
 
 use crate::key::Key;
 use crate::mutation::mutated;
@@ -24,6 +24,7 @@ impl<S: Partition> Applying<'_, S> {
             ShardStep::Take { .. }
             | ShardStep::TakeResponses { .. }
             | ShardStep::TakePage { .. }
+            | ShardStep::Inherit(_)
             | ShardStep::Decline(_)
                 if is_open => {}
             ShardStep::Decline(group) => {
@@ -34,6 +35,15 @@ impl<S: Partition> Applying<'_, S> {
             ShardStep::TakePage { .. } if self.metadata.abandoned.is_some() => {
                 return Ok(Progress::Abandoned);
             }
+            ShardStep::Take { .. } | ShardStep::TakePage { .. }
+                if self.metadata.events.has_received() =>
+            {
+                return Ok(Progress::Received);
+            }
+            ShardStep::Inherit(part) => {
+                return Ok(self.inherit(part).err().unwrap_or(Progress::Wants(0)));
+            }
+            ShardStep::BoundOrigins(received) => return Ok(self.bound_origins(received)),
             ShardStep::Unseal { to, span } => {
                 if self.metadata.outgoing == Some(to) {
                     self.metadata.outgoing = None;
@@ -63,13 +73,16 @@ impl<S: Partition> Applying<'_, S> {
                 return self.take_page(start, next, manifest, offset, bytes);
             }
             ShardStep::SkipIndexes(_) if self.metadata.served().is_some() => {}
-            ShardStep::SkipIndexes(issued) => {
-                let start = self.at.time.0.saturating_mul(1000).max(issued.0);
-                self.metadata.skipped_indexes += start.saturating_sub(self.at.index.0);
-            }
+            ShardStep::SkipIndexes(issued) => self.skip_indexes(issued),
             ShardStep::Import { id, span, step } => return self.import(id, &span, step),
         }
         Ok(Progress::Done)
+    }
+
+    /// Applies [`ShardStep::SkipIndexes`].
+    pub(super) fn skip_indexes(&mut self, issued: Index) {
+        let start = self.at.time.0.saturating_mul(1000).max(issued.0);
+        self.metadata.skipped_indexes += start.saturating_sub(self.at.index.0);
     }
 
     /// Stops serving the keys from `at` on, and keeps their state for the group `to`.
@@ -91,6 +104,7 @@ impl<S: Partition> Applying<'_, S> {
             }
             (Some((lower, _)), None) => {
                 self.user.seal(at);
+                self.keep_stranded_events();
                 self.metadata.outgoing = Some(to);
                 if mutated("shard/sealed-keys-served") {
                     return Progress::Sealed;
@@ -207,8 +221,12 @@ impl<S: Partition> Applying<'_, S> {
         }
     }
 
-    /// Starts to serve the keys `span`.
-    fn open(&mut self, span: Span) -> Progress {
+    /// Starts to serve the keys `span`, unless the origins of their events need a bound first.
+    pub(super) fn open(&mut self, span: Span) -> Progress {
+        if self.metadata.events.is_unbounded() {
+            self.metadata.events.set_received(span);
+            return Progress::Received;
+        }
         self.metadata.span = Some(span);
         self.metadata.incoming_responses = None;
         Progress::Done

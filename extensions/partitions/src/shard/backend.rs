@@ -1,6 +1,8 @@
 //! [`Empty`] and [`Disk`]: the operations that a shard needs on the user's state, in memory and on
 //! disk.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -59,6 +61,18 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
         range: KeyRange,
         bytes_max: usize,
     ) -> Result<(Spool, u32), Failure>;
+
+    /// Restores the snapshot data of a single group with `version` into a temporary database, and
+    /// writes its pages like [`spool`](Self::spool).
+    fn spool_snapshot(
+        &self,
+        version: u32,
+        from: &mut dyn Read,
+        bytes_max: usize,
+    ) -> Result<(Spool, u32), Failure>;
+
+    /// Returns an empty file that is deleted when it is closed.
+    fn temporary_file(&self) -> io::Result<File>;
 
     /// Runs `migration` in a temporary database, and returns the pages of the result.
     fn migrate(&self, migration: Migration, bytes_max: usize) -> Result<Vec<EncodedPage>, Failure>;

@@ -4,7 +4,8 @@
 //! slow part as a [`Deferred`].
 
 use bytes::Bytes;
-use quorate_consensus_api::{Failure, GroupId, LogTime, Snapshot, Time};
+use quorate_consensus_api::{ClusterId, Failure, GroupId, LogTime, Snapshot, Time};
+use quorate_node::internal::Keys;
 
 use crate::chunks::{ChunkReader, chunks_of};
 use crate::image::{Image, Spool};
@@ -12,7 +13,9 @@ use crate::impediment::Impediment;
 use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
 use crate::shard::backend::{EncodedPage, Migration, PageError};
+use crate::shard::events::Numbers;
 use crate::shard::import::Import;
+use crate::shard::inheritance::Inheritance;
 use crate::shard::metadata::Metadata;
 use crate::shard::responses::Responses;
 use crate::shard::size::{self, Size};
@@ -51,6 +54,13 @@ pub(crate) struct Contents {
     /// The snapshot of a state in memory, in chunks. A state on disk is read with
     /// [`AnyShard::page`].
     pub(crate) snapshot: Option<Deferred<Vec<Bytes>>>,
+}
+
+/// The state of a shard at one position of its log, for a backup.
+pub(crate) struct Exportable {
+    /// The work that writes the image.
+    pub(crate) image: Deferred<(Image, Spool)>,
+    pub(crate) inheritance: Inheritance,
 }
 
 impl Metadata {
@@ -125,6 +135,17 @@ pub(crate) trait AnyShard {
         chunk_bytes: usize,
     ) -> Result<Contents, Failure>;
 
+    /// Returns the records for a new group, if this group has the ID `own`. Unless `can_inherit` is
+    /// set, they are empty if they do not prove that all hosts know them.
+    fn inheritance(
+        &self,
+        own: Option<ClusterId>,
+        can_inherit: bool,
+    ) -> Result<Inheritance, Failure>;
+
+    /// Returns the numbers of the received events, if the shard needs them before it serves.
+    fn received_events(&self) -> Result<Option<Numbers>, Failure>;
+
     /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state
     /// must be on disk.
     fn page(
@@ -138,8 +159,12 @@ pub(crate) trait AnyShard {
     fn migrate(&self, migration: Migration, bytes_max: usize) -> Deferred<Vec<EncodedPage>>;
 
     /// Takes a consistent view of the served keys, and returns the work that writes their image.
-    /// Returns `None` if the shard serves no keys.
-    fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure>;
+    /// Returns `None` if the shard serves no keys. `own` is the ID of this group.
+    fn image(
+        &self,
+        chunk_bytes: usize,
+        own: Option<ClusterId>,
+    ) -> Result<Option<Exportable>, Failure>;
 
     /// Returns the work that checks whether the state of `span` is that of a new partition.
     fn is_empty(&self, span: &Span) -> Deferred<bool>;
@@ -245,6 +270,30 @@ impl<S: Partition> AnyShard for Shard<S> {
         })
     }
 
+    fn inheritance(
+        &self,
+        own: Option<ClusterId>,
+        can_inherit: bool,
+    ) -> Result<Inheritance, Failure> {
+        let of = |metadata: &Metadata, keys: &Keys| {
+            let mut inheritance = inheritance_of::<S>(metadata, keys, own);
+            inheritance
+                .origins
+                .take_if(|_| !can_inherit && !metadata.events.is_used());
+            Ok(inheritance)
+        };
+        match &self.storage {
+            Storage::Memory(memory) => of(&self.metadata, &memory.keys),
+            Storage::Disk(view) => {
+                view.between_commits(|state, _| of(&state.metadata, &state.keys))
+            }
+        }
+    }
+
+    fn received_events(&self) -> Result<Option<Numbers>, Failure> {
+        self.unbounded_numbers()
+    }
+
     fn page(
         &self,
         source: Source,
@@ -284,31 +333,41 @@ impl<S: Partition> AnyShard for Shard<S> {
         })
     }
 
-    fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure> {
-        let Storage::Disk(view) = &self.storage else {
-            let Some(span) = self.metadata.served().cloned() else {
-                return Ok(None);
-            };
-            let version = self.version;
-            let snapshot = self.state.snapshot_at(self.version);
-            return Ok(Some(Deferred::of(move || {
-                let spool = Spool::in_memory(chunks_of(snapshot, chunk_bytes)?);
-                Ok((spool.image(span, version), spool))
-            })));
+    fn image(
+        &self,
+        chunk_bytes: usize,
+        own: Option<ClusterId>,
+    ) -> Result<Option<Exportable>, Failure> {
+        let view = match &self.storage {
+            Storage::Disk(view) => view,
+            Storage::Memory(memory) => {
+                let Some(span) = self.metadata.served().cloned() else {
+                    return Ok(None);
+                };
+                let version = self.version;
+                let snapshot = self.state.snapshot_at(self.version);
+                let image = Deferred::of(move || {
+                    let spool = Spool::in_memory(chunks_of(snapshot, chunk_bytes)?);
+                    Ok((spool.image(span, version), spool))
+                });
+                let inheritance = inheritance_of::<S>(&self.metadata, &memory.keys, own);
+                return Ok(Some(Exportable { image, inheritance }));
+            }
         };
-        view.between_commits(|own, user| {
-            let Some(span) = own.metadata.served().cloned() else {
+        view.between_commits(|shard, user| {
+            let Some(span) = shard.metadata.served().cloned() else {
                 return Ok(None);
             };
-            let version = own.version;
+            let version = shard.version;
             let export = user.export()?;
             let disk = view.shared_disk();
             let state = user.directory().to_owned();
-            let write = Deferred::of(move || {
+            let image = Deferred::of(move || {
                 let (spool, needed) = disk.spool(&state, export, span.bounds(), chunk_bytes)?;
                 Ok((spool.image(span, version.max(needed)), spool))
             });
-            Ok(Some(write))
+            let inheritance = inheritance_of::<S>(&shard.metadata, &shard.keys, own);
+            Ok(Some(Exportable { image, inheritance }))
         })
     }
 
@@ -360,6 +419,19 @@ impl<S: Partition> AnyShard for Shard<S> {
             }
             state.restore_at(version, &mut ChunkReader::new(chunks))
         })
+    }
+}
+
+fn inheritance_of<S: Partition>(
+    metadata: &Metadata,
+    keys: &Keys,
+    own: Option<ClusterId>,
+) -> Inheritance {
+    Inheritance {
+        origins: S::OUTBOX
+            .is_some()
+            .then(|| metadata.events.origins_with(own)),
+        keys: keys.snapshot(),
     }
 }
 

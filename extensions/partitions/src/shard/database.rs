@@ -4,6 +4,7 @@
 //! ```text
 //!  key u32::MAX            the head record, see `shard::format`
 //!  key u32::MAX - 1 - n    bucket n of the responses
+//!  key 0x6000_0000..       the pages of the idempotency keys and of their responses
 //! ```
 //!
 //! The node's own records count up from key 0.
@@ -13,12 +14,14 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use bytes::Bytes;
 use quorate_consensus_api::internal::Cancellation;
 use quorate_consensus_api::internal::database::{
     Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
 };
 use quorate_consensus_api::{Failure, Index, LogTime};
 use quorate_lock::lock;
+use quorate_node::internal::{Keys, StoredKeys};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;
@@ -27,12 +30,14 @@ use crate::shard::backend::Disk;
 use crate::shard::format::{Head, decode_head, encode_head};
 use crate::shard::metadata::Metadata;
 use crate::shard::request::ShardCommand;
-use crate::shard::responses::{BUCKETS, Responses};
+use crate::shard::responses::{BUCKETS, Responses, damaged};
 use crate::shard::usage::Usage;
 use crate::shard::{Shard, Storage};
 
 /// The key of the head record.
 const HEAD_KEY: u32 = u32::MAX;
+/// The distance between the records of the shard's idempotency keys and those of the node's keys.
+const KEYS_OFFSET: u32 = 0x2000_0000;
 
 /// The user's database, with the shard's own state.
 struct ShardDatabase<S> {
@@ -55,6 +60,9 @@ pub(super) struct OwnState {
     pub(super) version: u32,
     pub(super) metadata: Metadata,
     pub(super) responses: Responses,
+    pub(super) keys: Keys,
+    /// The part of `keys` that the database holds.
+    stored_keys: StoredKeys,
     /// Set during a change of the database, and after a change that has failed. The other fields
     /// may then differ from the database.
     is_changing: bool,
@@ -155,7 +163,14 @@ impl OwnState {
             version,
             metadata,
             times,
+            keys: stored_keys,
         } = decode_head(&head)?;
+        let mut keys = Keys::default();
+        let page = |key| {
+            let record = user.record(key + KEYS_OFFSET)?;
+            record.map(Bytes::from).ok_or_else(damaged)
+        };
+        keys.load(&stored_keys, page, |_| damaged())?;
         let mut responses = Responses::with_times(times);
         if !times.is_unused() {
             for bucket in 0..BUCKETS {
@@ -170,13 +185,20 @@ impl OwnState {
             version,
             metadata,
             responses,
+            keys,
+            stored_keys,
             is_changing: false,
         }))
     }
 
     /// Returns the head record, and the records of `buckets`.
     fn records(&self, buckets: impl Iterator<Item = u32>) -> Records {
-        let head = encode_head(self.version, &self.metadata, self.responses.times());
+        let head = encode_head(
+            self.version,
+            &self.metadata,
+            self.responses.times(),
+            &self.stored_keys,
+        );
         let buckets =
             buckets.map(|bucket| (bucket_key(bucket), self.responses.encode_bucket(bucket)));
         buckets.chain([(HEAD_KEY, head)]).collect()
@@ -189,6 +211,12 @@ impl OwnState {
             changes,
         }
     }
+}
+
+/// Returns the pages of `keys` that have changed since `stored`, and updates `stored`.
+fn key_records(keys: &Keys, stored: &mut StoredKeys) -> Records {
+    let pages = keys.changed_records(stored).into_iter();
+    pages.map(|(key, page)| (key + KEYS_OFFSET, page)).collect()
 }
 
 const fn bucket_key(bucket: u32) -> u32 {
@@ -251,12 +279,14 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
         let old_version = own.version;
         let old_metadata = own.metadata.clone();
         let old_times = own.responses.times();
+        let old_keys = own.stored_keys.clone();
         own.is_changing = true;
         own.version = version;
         user.commit(version, &mut |execute| {
             let OwnState {
                 metadata,
                 responses,
+                keys,
                 ..
             } = own;
             let mut withdraws_keys = false;
@@ -270,6 +300,7 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
                     at,
                     metadata,
                     responses,
+                    keys,
                     usage,
                     user,
                 }
@@ -281,7 +312,9 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
             if mutated("shard/buckets-not-stored") {
                 buckets.clear();
             }
+            records.extend(key_records(&own.keys, &mut own.stored_keys));
             if !buckets.is_empty()
+                || own.stored_keys != old_keys
                 || own.version != old_version
                 || own.metadata != old_metadata
                 || own.responses.times() != old_times
@@ -333,9 +366,9 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
     fn export(&self) -> Result<ExportFn, Failure> {
         self.call(|own, user| {
             let buckets = (0..BUCKETS).filter(|_| !own.responses.times().is_unused());
-            self.0
-                .disk
-                .export_with(&user.view(), own.version, own.records(buckets))
+            let mut records = own.records(buckets);
+            records.extend(key_records(&own.keys, &mut StoredKeys::default()));
+            self.0.disk.export_with(&user.view(), own.version, records)
         })
     }
 

@@ -7,7 +7,6 @@
 //!  0                                       a group that has received nothing
 //!  1  part: span, outgoing, incoming       a group without exactly-once commands and imports
 //!  2  part: metadata;  part: responses     any other group
-//!  3  u64 skipped indexes;  then 0, 1 or 2  a group that has skipped indexes
 //!  then a part with the sealed half, if the metadata names its group
 //!  then, up to the end, the snapshot of the user's state
 //! ```
@@ -19,19 +18,28 @@
 //! ```text
 //!  1  the agreed version, the metadata, the times of the responses
 //!  2  the same, then the group of the last abandoned split
-//!  3  u64 skipped indexes, then 1 or 2
+//! ```
+//!
+//! Both begin with those of these prefixes that the shard needs, in this order:
+//!
+//! ```text
+//!  3  u64 skipped indexes
+//!  4  part: the record of the outbox
+//!  5  the idempotency keys: their two queues in a snapshot, and the ranges of the queues in a head record
 //! ```
 //!
 //! `tests/released/data/0896e3d/partitions.tar.xz` has snapshots of format 1. `src/tests/data/a999b19a`
 //! has a snapshot of format 2, and a head record of format 1. `src/tests/data/a1548ed6` has both
-//! with skipped indexes.
+//! with skipped indexes, and `src/tests/data/events` has both with all prefixes.
 
 use std::io::{self, Read, Write};
 use std::mem;
 
 use quorate_consensus_api::{Failure, SerdeSnapshot, Snapshot};
+use quorate_node::internal::{KeyQueues, Keys, StoredKeys};
 
 use crate::chunks::chunks_of;
+use crate::shard::events::Events;
 use crate::shard::metadata::Metadata;
 use crate::shard::responses::{self, Responses, Times};
 
@@ -48,6 +56,12 @@ const HEAD: u8 = 1;
 const HEAD_WITH_ABANDONED: u8 = 2;
 /// Format byte of the prefix of a snapshot or a head record whose shard has skipped indexes.
 const SKIPPED_INDEXES: u8 = 3;
+/// Format byte of the prefix with the record of the outbox.
+const EVENTS: u8 = 4;
+/// Format byte of the prefix with the idempotency keys.
+const KEYS: u8 = 5;
+/// Size in bytes of the ranges of the keys in a head record.
+const STORED_KEYS_BYTES: usize = 32;
 /// Size in bytes of the chunks in which a part is buffered.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -55,9 +69,15 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub(crate) fn write_header(
     mut metadata: Metadata,
     responses: &Responses,
+    keys: &KeyQueues,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    out.write_all(&prefix(mem::take(&mut metadata.skipped_indexes)))?;
+    let events = mem::take(&mut metadata.events);
+    out.write_all(&prefix(mem::take(&mut metadata.skipped_indexes), &events))?;
+    if !keys.is_empty() {
+        out.write_all(&[KEYS])?;
+        keys.write_to(out)?;
+    }
     match (metadata, responses.times().is_unused()) {
         (metadata, true) if metadata == Metadata::default() => out.write_all(&[BLANK]),
         (
@@ -83,25 +103,55 @@ pub(crate) fn write_header(
     }
 }
 
-/// Returns the prefix of a snapshot or a head record, which is empty without skipped indexes.
-fn prefix(skipped_indexes: u64) -> Vec<u8> {
-    match skipped_indexes {
-        0 => Vec::new(),
-        _ => [&[SKIPPED_INDEXES][..], &skipped_indexes.to_le_bytes()].concat(),
+/// Returns the prefixes of a snapshot or a head record that precede the idempotency keys.
+fn prefix(skipped_indexes: u64, events: &Events) -> Vec<u8> {
+    let mut out = Vec::new();
+    if skipped_indexes > 0 {
+        out.push(SKIPPED_INDEXES);
+        out.extend(skipped_indexes.to_le_bytes());
     }
+    if events.is_used() {
+        let part = responses::encode(events);
+        out.push(EVENTS);
+        out.extend((part.len() as u64).to_le_bytes());
+        out.extend(part);
+    }
+    out
 }
 
-/// Reads the prefix, if there is one, and the format byte. Returns the number of skipped indexes,
-/// and that byte.
-fn read_format(from: &mut dyn Read) -> io::Result<(u64, u8)> {
+/// The prefixes of a snapshot or a head record. `K` is its form of the idempotency keys.
+#[derive(Default)]
+struct Prefix<K> {
+    skipped_indexes: u64,
+    events: Events,
+    keys: K,
+}
+
+/// Reads the prefixes, and the format byte that follows them.
+fn read_format<K: Default>(
+    from: &mut dyn Read,
+    read_keys: impl FnOnce(&mut dyn Read) -> Result<K, Failure>,
+) -> Result<(Prefix<K>, u8), Failure> {
+    let mut prefix = Prefix::<K>::default();
     let mut format = [0];
-    let mut skipped_indexes = [0; 8];
     from.read_exact(&mut format)?;
     if format == [SKIPPED_INDEXES] {
+        let mut skipped_indexes = [0; 8];
         from.read_exact(&mut skipped_indexes)?;
+        prefix.skipped_indexes = u64::from_le_bytes(skipped_indexes);
         from.read_exact(&mut format)?;
     }
-    Ok((u64::from_le_bytes(skipped_indexes), format[0]))
+    if format == [EVENTS] {
+        let mut events = Vec::new();
+        read_part(from, |part| Ok(part.read_to_end(&mut events)?))?;
+        prefix.events = responses::decode(&events)?;
+        from.read_exact(&mut format)?;
+    }
+    if format == [KEYS] {
+        prefix.keys = read_keys(from)?;
+        from.read_exact(&mut format)?;
+    }
+    Ok((prefix, format[0]))
 }
 
 /// Writes `part` after its length.
@@ -135,8 +185,8 @@ pub(crate) fn read_part<T>(
 }
 
 /// Reads a snapshot up to its sealed half.
-pub(crate) fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), Failure> {
-    let (skipped_indexes, format) = read_format(from)?;
+pub(crate) fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses, Keys), Failure> {
+    let (prefix, format) = read_format(from, |from| Keys::default().read_queues(from))?;
     let (mut metadata, responses) = match format {
         BLANK => Default::default(),
         WITHOUT_RESPONSES => {
@@ -161,8 +211,9 @@ pub(crate) fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), 
             )));
         }
     };
-    metadata.skipped_indexes = skipped_indexes;
-    Ok((metadata, responses))
+    metadata.skipped_indexes = prefix.skipped_indexes;
+    metadata.events = prefix.events;
+    Ok((metadata, responses, prefix.keys))
 }
 
 /// The contents of a head record.
@@ -170,19 +221,35 @@ pub(crate) struct Head {
     pub(crate) version: u32,
     pub(crate) metadata: Metadata,
     pub(crate) times: Times,
+    pub(crate) keys: StoredKeys,
 }
 
-pub(crate) fn encode_head(version: u32, metadata: &Metadata, times: Times) -> Vec<u8> {
+pub(crate) fn encode_head(
+    version: u32,
+    metadata: &Metadata,
+    times: Times,
+    keys: &StoredKeys,
+) -> Vec<u8> {
     let fields = (version, metadata, times);
     let record = match metadata.abandoned {
         None => responses::encode(&(HEAD, fields)),
         Some(group) => responses::encode(&(HEAD_WITH_ABANDONED, fields, group)),
     };
-    [prefix(metadata.skipped_indexes), record].concat()
+    let mut out = prefix(metadata.skipped_indexes, &metadata.events);
+    if *keys != StoredKeys::default() {
+        out.push(KEYS);
+        keys.encode(&mut out);
+    }
+    out.extend(record);
+    out
 }
 
 pub(crate) fn decode_head(mut record: &[u8]) -> Result<Head, Failure> {
-    let (skipped_indexes, format) = read_format(&mut record)?;
+    let (prefix, format) = read_format(&mut record, |from| {
+        let mut ranges = vec![0; STORED_KEYS_BYTES];
+        from.read_exact(&mut ranges)?;
+        StoredKeys::decode(&mut ranges.into()).ok_or_else(responses::damaged)
+    })?;
     let (version, mut metadata, times) = match format {
         HEAD => responses::decode(record)?,
         HEAD_WITH_ABANDONED => {
@@ -202,10 +269,12 @@ pub(crate) fn decode_head(mut record: &[u8]) -> Result<Head, Failure> {
             return Err(Failure(cause.to_owned()));
         }
     };
-    metadata.skipped_indexes = skipped_indexes;
+    metadata.skipped_indexes = prefix.skipped_indexes;
+    metadata.events = prefix.events;
     Ok(Head {
         version,
         metadata,
         times,
+        keys: prefix.keys,
     })
 }

@@ -10,6 +10,7 @@ use quorate_consensus_api::Index;
 use serde::{Deserialize, Serialize};
 
 use crate::image::{Image, Tally};
+use crate::shard::inheritance::Inherited;
 
 /// A step of an import. Add new variants at the end: logs store the variant indexes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -35,6 +36,8 @@ pub(crate) enum ImportStep {
     /// Lets a fenced shard split until it receives its image. Fences the new group of such a split,
     /// unless that group has opened. Needs version 3 of the map.
     AllowSplits,
+    /// Delivers a part of the records that belong to the loaded image. Needs version 3 of the map.
+    Inherit(Inherited),
 }
 
 impl ImportStep {

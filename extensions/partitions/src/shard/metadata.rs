@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
 use crate::partition::Partition;
+use crate::shard::events::Events;
 use crate::shard::import::Import;
 use crate::shard::request::ShardCommand;
 use crate::shard::transfer::Incoming;
@@ -33,6 +34,9 @@ pub(crate) struct Metadata {
     /// The number that the shard adds to the index of each `ApplyContext`. It is stored separately.
     #[serde(skip)]
     pub(crate) skipped_indexes: u64,
+    /// The record of the outbox. It is stored separately.
+    #[serde(skip)]
+    pub(crate) events: Events,
 }
 
 impl Metadata {

@@ -15,9 +15,12 @@ mod apply_transfer;
 pub(crate) mod backend;
 pub(crate) mod contents;
 pub(crate) mod database;
+pub(crate) mod events;
 pub(crate) mod factory;
 mod format;
 pub(crate) mod import;
+pub(crate) mod inheritance;
+pub(crate) mod keyed;
 pub(crate) mod metadata;
 pub(crate) mod once;
 pub(crate) mod request;
@@ -35,6 +38,7 @@ use std::sync::Arc;
 use quorate_consensus_api::internal::database::Database;
 use quorate_consensus_api::internal::{QueriesOf, QuerySchemas};
 use quorate_consensus_api::{ApplyContext, Failure, LogTime, StateMachine};
+use quorate_node::internal::{Keys, is_internal_command};
 use quorate_serde_check::TypeSchema;
 
 use crate::mutation::mutated;
@@ -72,6 +76,7 @@ struct Memory<S> {
     half: Option<S>,
     /// The records by which the shard detects retries of exactly-once commands.
     responses: Responses,
+    keys: Keys,
     empty: Empty<S>,
 }
 
@@ -82,6 +87,7 @@ impl<S: Partition> Shard<S> {
         let storage = Storage::Memory(Memory {
             half: None,
             responses: Responses::default(),
+            keys: Keys::default(),
             empty,
         });
         Self {
@@ -156,6 +162,7 @@ impl<S: Partition> StateMachine for Shard<S> {
         let Storage::Memory(Memory {
             half,
             responses,
+            keys,
             empty,
         }) = storage
         else {
@@ -171,6 +178,7 @@ impl<S: Partition> StateMachine for Shard<S> {
             at,
             metadata,
             responses,
+            keys,
             usage,
             user,
         }
@@ -184,7 +192,7 @@ impl<S: Partition> StateMachine for Shard<S> {
     fn is_internal_command(shard_command: &Self::Command) -> bool {
         shard_command
             .user_command()
-            .is_none_or(S::is_internal_command)
+            .is_none_or(is_internal_command::<S>)
     }
 
     fn snapshot(&self) -> Self::Snapshot {
@@ -223,9 +231,10 @@ impl<S: Partition> StateMachine for Shard<S> {
 
     fn version_needed(shard_command: &Self::Command) -> u32 {
         match &shard_command.kind {
-            CommandKind::Command(command) | CommandKind::ExactlyOnce(_, command) => {
-                S::version_needed(command)
-            }
+            CommandKind::Command(command)
+            | CommandKind::ExactlyOnce(_, command)
+            | CommandKind::Keyed(_, command)
+            | CommandKind::Acknowledgement(_, command) => S::version_needed(command),
             CommandKind::Step(step) => step.version_needed(),
         }
     }

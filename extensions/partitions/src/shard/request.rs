@@ -1,17 +1,19 @@
 //! The requests and responses of a [`Shard`]. The user's payload keeps its own encoding, after a
 //! short header.
 //!
-//! A shard's log has three kinds of commands, which [`CommandKind`] lists: the user's plain
-//! commands, the user's exactly-once commands, and the internal steps of splits and imports. A
-//! sender encodes a command with [`command_bytes`], [`once_bytes`] or [`step_bytes`]. The shard
-//! decodes it as a [`ShardCommand`], and responds with a [`Reply`].
+//! [`CommandKind`] lists the commands in a shard's log. A sender encodes a command with
+//! [`command_bytes`], [`once_bytes`], [`keyed_bytes`] or [`step_bytes`]. The shard decodes it as a
+//! [`ShardCommand`], and responds with a [`Reply`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_consensus_api::{DecodeBudget, Payload, PayloadError};
+use quorate_node::internal::{KeyHashes, KeyHeader};
 use quorate_serde_check::{PayloadSchema, TypeSchema};
+use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 use crate::partition::Partition;
+use crate::shard::keyed::KeyedOutcome;
 use crate::shard::once::{OnceOutcome, RequestId};
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::span::Span;
@@ -23,6 +25,8 @@ const STEP: u8 = 1;
 const NOT_SERVED: u8 = 2;
 const ONCE: u8 = 3;
 const KEYS_SEPARATED: u8 = 4;
+const KEYED: u8 = 5;
+const ACKNOWLEDGEMENT: u8 = 6;
 
 /// A command of a shard with its encoding, so that it is encoded only once, however often it is
 /// routed.
@@ -41,6 +45,15 @@ impl<C: Payload> ShardCommand<C> {
         }
     }
 
+    /// Wraps the command of `Outbox::acknowledge`, for a shard with these `skipped_indexes`.
+    pub(crate) fn of_acknowledgement(skipped_indexes: u64, command: C) -> Self {
+        let header = encode_with_header(&[ACKNOWLEDGEMENT], &skipped_indexes);
+        Self {
+            bytes: header.and_then(|header| encode_with_header(&header, &command)),
+            kind: CommandKind::Acknowledgement(skipped_indexes, command),
+        }
+    }
+
     fn decode_with(
         bytes: Bytes,
         decode_command: impl FnOnce(Bytes) -> Result<C, PayloadError>,
@@ -50,12 +63,19 @@ impl<C: Payload> ShardCommand<C> {
             Some(&USER) => CommandKind::Command(decode_command(bytes.slice(1..))?),
             Some(&STEP) => CommandKind::Step(decode_step(bytes.slice(1..))?),
             Some(&ONCE) => {
-                let (id, rest) = postcard::take_from_bytes(&bytes[1..])
-                    .map_err(|error| PayloadError(error.to_string()))?;
-                CommandKind::ExactlyOnce(
-                    id,
-                    decode_command(bytes.slice(bytes.len() - rest.len()..))?,
+                let (id, command) = split_header(&bytes)?;
+                CommandKind::ExactlyOnce(id, decode_command(bytes.slice_ref(command))?)
+            }
+            Some(&KEYED) => {
+                let (hashes, command) = split_header(&bytes)?;
+                CommandKind::Keyed(
+                    KeyHeader::from_bytes(hashes),
+                    decode_command(bytes.slice_ref(command))?,
                 )
+            }
+            Some(&ACKNOWLEDGEMENT) => {
+                let (skipped, command) = split_header(&bytes)?;
+                CommandKind::Acknowledgement(skipped, decode_command(bytes.slice_ref(command))?)
             }
             _ => return Err(unknown_kind()),
         };
@@ -80,19 +100,21 @@ impl<C: Payload> ShardCommand<C> {
         )
     }
 
-    /// Returns the user's command, unless it is an exactly-once command.
+    /// Returns the user's command, unless it has a header.
     pub(crate) const fn plain_command(&self) -> Option<&C> {
         match &self.kind {
             CommandKind::Command(command) => Some(command),
-            CommandKind::ExactlyOnce(..) | CommandKind::Step(_) => None,
+            _ => None,
         }
     }
 
-    /// Returns the user's command, or `None` for an internal step.
+    /// Returns the user's command, or `None` for an internal step or an acknowledgement.
     pub(crate) const fn user_command(&self) -> Option<&C> {
         match &self.kind {
-            CommandKind::Command(command) | CommandKind::ExactlyOnce(_, command) => Some(command),
-            CommandKind::Step(_) => None,
+            CommandKind::Command(command)
+            | CommandKind::ExactlyOnce(_, command)
+            | CommandKind::Keyed(_, command) => Some(command),
+            CommandKind::Acknowledgement(..) | CommandKind::Step(_) => None,
         }
     }
 }
@@ -103,8 +125,18 @@ pub(super) enum CommandKind<C> {
     Command(C),
     /// A command that is applied only if the shard has no record of its ID.
     ExactlyOnce(RequestId, C),
+    /// A command that is applied only if the shard does not know its idempotency key.
+    Keyed(KeyHeader, C),
+    /// The command that removes delivered events, for a shard with this number of skipped indexes.
+    Acknowledgement(u64, C),
     /// An internal command of a split or an import.
     Step(ShardStep),
+}
+
+/// Returns the header that follows the first byte of a command, and the user's command.
+fn split_header<H: DeserializeOwned>(bytes: &[u8]) -> Result<(H, &[u8]), PayloadError> {
+    postcard::take_from_bytes(bytes.get(1..).unwrap_or_default())
+        .map_err(|error| PayloadError(error.to_string()))
 }
 
 /// Encodes a plain command of the user.
@@ -122,6 +154,16 @@ pub(crate) fn once_bytes(id: RequestId, command: &[u8]) -> Result<Bytes, Payload
 /// Returns true if `bytes` encodes an exactly-once command.
 pub(crate) fn is_once(bytes: &[u8]) -> bool {
     bytes.first() == Some(&ONCE)
+}
+
+/// Encodes a command with an idempotency key. `command` is the encoding of the user's command.
+pub(crate) fn keyed_bytes(key: &KeyHashes, command: &[u8]) -> Bytes {
+    [&[KEYED][..], key, command].concat().into()
+}
+
+/// Returns true if `bytes` encodes a command with an idempotency key.
+pub(crate) fn is_keyed(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&KEYED)
 }
 
 /// Encodes an internal step.
@@ -211,9 +253,9 @@ impl<C: Payload> Payload for ShardCommand<C> {
     fn is_known_to(schema: &PayloadSchema, encoded: &[u8]) -> bool {
         let command = match encoded {
             [USER, command @ ..] => Some(command),
-            [ONCE, rest @ ..] => postcard::take_from_bytes::<RequestId>(rest)
-                .ok()
-                .map(|(_, command)| command),
+            [ONCE, ..] => split_header::<RequestId>(encoded).ok().map(|it| it.1),
+            [KEYED, ..] => split_header::<KeyHashes>(encoded).ok().map(|it| it.1),
+            [ACKNOWLEDGEMENT, ..] => split_header::<u64>(encoded).ok().map(|it| it.1),
             _ => None,
         };
         command.is_none_or(|command| C::is_known_to(schema, command))
@@ -271,9 +313,11 @@ pub(crate) enum Reply<T> {
     NotServed,
     /// The response to an exactly-once command.
     ExactlyOnce(OnceOutcome<T>),
-    /// A split has separated the keys of an exactly-once command, and no attempt was applied
-    /// before.
+    /// A split has separated the keys of an exactly-once command or of a command with an
+    /// idempotency key, and no attempt was applied before.
     KeysSeparated,
+    /// The response to a command with an idempotency key.
+    Keyed(KeyedOutcome),
 }
 
 impl<T> Reply<T> {
@@ -306,6 +350,10 @@ impl<T: Payload> Payload for Reply<T> {
                 out.put_u8(ONCE);
                 outcome.encode(out)
             }
+            Self::Keyed(outcome) => {
+                out.put_u8(KEYED);
+                outcome.encode(out)
+            }
             Self::KeysSeparated => {
                 out.put_u8(KEYS_SEPARATED);
                 Ok(())
@@ -319,6 +367,7 @@ impl<T: Payload> Payload for Reply<T> {
             Ok(STEP) => Progress::decode(bytes).map(Self::Step),
             Ok(NOT_SERVED) if bytes.is_empty() => Ok(Self::NotServed),
             Ok(ONCE) => OnceOutcome::decode(bytes).map(Self::ExactlyOnce),
+            Ok(KEYED) => KeyedOutcome::decode(bytes).map(Self::Keyed),
             Ok(KEYS_SEPARATED) if bytes.is_empty() => Ok(Self::KeysSeparated),
             _ => Err(unknown_kind()),
         }

@@ -272,8 +272,10 @@ pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        _ => Err(Failure(
-            "the records of the partition are damaged".to_owned(),
-        )),
+        _ => Err(damaged()),
     }
+}
+
+pub(crate) fn damaged() -> Failure {
+    Failure("the records of the partition are damaged".to_owned())
 }

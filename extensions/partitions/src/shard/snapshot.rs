@@ -4,6 +4,7 @@ use std::io::{self, Read, Write};
 
 use quorate_consensus_api::internal::Canonical;
 use quorate_consensus_api::{Failure, SerdeSnapshot, Snapshot};
+use quorate_node::internal::{KeyQueues, Keys};
 
 use crate::mutation::mutated;
 use crate::partition::Partition;
@@ -19,6 +20,7 @@ const CHECKPOINT: u8 = b'q';
 pub(crate) struct ShardSnapshot<T> {
     metadata: Metadata,
     responses: Responses,
+    keys: KeyQueues,
     half: Option<T>,
     state: T,
 }
@@ -26,9 +28,13 @@ pub(crate) struct ShardSnapshot<T> {
 impl<T> ShardSnapshot<T> {
     pub(super) fn of<S: Partition<Snapshot = T>>(shard: &Shard<S>, version: u32) -> Self {
         let mut metadata = shard.metadata.clone();
-        let (mut half, mut responses) = match &shard.storage {
-            Storage::Memory(memory) => (memory.half.as_ref(), memory.responses.clone()),
-            Storage::Disk(_) => (None, Responses::default()),
+        let (mut half, mut responses, keys) = match &shard.storage {
+            Storage::Memory(memory) => (
+                memory.half.as_ref(),
+                memory.responses.clone(),
+                memory.keys.snapshot(),
+            ),
+            Storage::Disk(_) => (None, Responses::default(), KeyQueues::default()),
         };
         if mutated("shard/snapshot-without-the-half") {
             half = None;
@@ -41,6 +47,7 @@ impl<T> ShardSnapshot<T> {
         Self {
             metadata,
             responses,
+            keys,
             half,
             state: shard.state.snapshot_at(version),
         }
@@ -49,7 +56,7 @@ impl<T> ShardSnapshot<T> {
 
 impl<T: Snapshot> Snapshot for ShardSnapshot<T> {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        write_header(self.metadata, &self.responses, out)?;
+        write_header(self.metadata, &self.responses, &self.keys, out)?;
         if let Some(half) = self.half {
             write_part(half, out)?;
         }
@@ -90,7 +97,8 @@ pub(super) fn restore<S: Partition>(
     shard.metadata = Metadata::default();
     memory.responses = Responses::default();
     memory.half = None;
-    (shard.metadata, memory.responses) = read_header(from)?;
+    memory.keys = Keys::default();
+    (shard.metadata, memory.responses, memory.keys) = read_header(from)?;
     if shard.metadata.outgoing.is_some() {
         let half = memory.half.insert((memory.empty)());
         read_part(from, |part| half.restore_at(version, part))?;
@@ -103,7 +111,7 @@ pub(super) fn proofread<S: Partition>(version: u32, from: &mut dyn Read) -> Resu
     let mut format = [0];
     from.read_exact(&mut format)?;
     if format != [CHECKPOINT] {
-        let (metadata, _) = read_header(&mut format.chain(&mut *from))?;
+        let (metadata, ..) = read_header(&mut format.chain(&mut *from))?;
         if metadata.outgoing.is_some() {
             read_part(from, |part| S::proofread(version, part))?;
         }

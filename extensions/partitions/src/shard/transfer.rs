@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::key::Key;
 use crate::map::Map;
+use crate::shard::events::Numbers;
 use crate::shard::import::{ImportStage, ImportStep};
+use crate::shard::inheritance::Inherited;
 use crate::span::Span;
 
 /// Bytes reserved in a command for the metadata of a chunk: two keys and some integers.
@@ -76,6 +78,12 @@ pub(crate) enum ShardStep {
     /// keys that the shard receives never see an index again, even one of a lost write. Needs
     /// version 3 of the map.
     SkipIndexes(Index),
+    /// Delivers a part of the old group's records to the new group. The sender completes this
+    /// transfer before it sends any keys. This step and the next need version 3 of the map.
+    Inherit(Inherited),
+    /// Tells a group the numbers of the events that it has received. The new group of a split then
+    /// starts to serve.
+    BoundOrigins(Numbers),
 }
 
 impl ShardStep {
@@ -138,6 +146,10 @@ pub(crate) enum Progress {
     Import(ImportStage),
     /// The split is abandoned: its new group never opens.
     Abandoned,
+    /// The new group has all its keys, and needs [`ShardStep::BoundOrigins`] to open.
+    Received,
+    /// The response to an acknowledgement of events, with the index of its `ApplyContext`.
+    Acknowledged(Index),
 }
 
 /// The chunks of a byte string that a new group has received so far.

@@ -9,7 +9,7 @@ use super::properties::{self, Property};
 use super::storages::{self, Disk, Memory};
 use super::world::TestEngine::{MultiPaxos, Raft};
 use super::world::Violations;
-use super::{balancing, reports, scripted};
+use super::{balancing, events, reports, scripted};
 use super::{old_disks, recovery, restarts};
 use crate::{mutation, planner};
 
@@ -29,6 +29,15 @@ const BUGS: &[Bug] = &[
     ("shard/expired-retry-applied", properties::ONCE, storages::expired_retry::<Memory>),
     ("shard/page-out-of-order", properties::ONCE, storages::split_with_lost_chunks::<Disk>),
     ("shard/fenced-after-a-write", properties::ONCE, storages::write_before_fence::<Disk>),
+    ("shard/keys-not-inherited", properties::ONCE, events::splits_and_moves::<events::Memory>),
+    ("shard/keys-not-inherited", properties::ONCE, events::restores::<events::Disk>),
+    ("shard/origins-not-inherited", properties::EVENT_KEYS, events::splits_and_moves::<events::Disk>),
+    ("shard/origins-not-inherited", properties::EVENT_KEYS, events::restores::<events::Memory>),
+    ("shard/origins-not-bounded", properties::EVENT_KEYS, events::splits_and_moves::<events::Disk>),
+    ("shard/origins-not-bounded", properties::EVENT_KEYS, events::restores::<events::Memory>),
+    ("shard/any-event-delivered", properties::EVENTS_DELIVERED, events::slow_deliverer::<events::Memory>),
+    ("shard/sealed-event-acknowledged", properties::EVENTS_DELIVERED, events::sealed_events::<events::Disk>),
+    ("shard/stranded-events-skipped", properties::EVENTS_DELIVERED, events::forgotten_outbox),
     ("export/sealed-half-skipped", properties::LINEARIZABLE, storages::export_of_sealed_half::<Memory>),
     ("map/old-range-kept", properties::ONE_PARTITION, || scripted::split_under_load(Raft)),
     ("rpc/duplicates-executed", properties::ONCE, || scripted::duplicates(Raft)),
@@ -62,8 +71,11 @@ const BUGS: &[Bug] = &[
 /// The bugs that only the tests in `map::tests` and `rpc::tests` catch.
 const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up", "rpc/token-reused"];
 
-/// The bugs that only the tests in `storages::database` catch.
-const BUGS_OF_THE_DATABASE: &[&str] = &["shard/read-during-release"];
+/// The bugs that only the tests in `storages::database` and `events::formats` catch.
+const BUGS_OF_THE_DATABASE: &[&str] = &[
+    "shard/read-during-release",
+    "shard/old-acknowledgement-applied",
+];
 
 /// `QUORATE_BUG` selects the bugs whose names contain its value.
 #[test]

@@ -9,6 +9,7 @@ mod backups;
 mod balancing;
 mod bugs;
 mod disasters;
+mod events;
 mod hosts;
 mod indexes;
 mod leaderless;

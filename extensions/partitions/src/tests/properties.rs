@@ -32,7 +32,13 @@ pub(crate) const SURVIVES: Property =
     "a recovery keeps every write that a surviving replica has applied";
 pub(crate) const FENCED: Property =
     "a host that was declared lost serves nothing from its replaced groups";
-pub(crate) const ALL: [Property; 13] = [
+pub(crate) const EVENTS_DELIVERED: Property =
+    "the events of each key arrive in order at a receiver that checks fencing tokens";
+pub(crate) const EVENT_KEYS: Property =
+    "an event has one idempotency key, which no other event has";
+pub(crate) const ALL: [Property; 15] = [
+    EVENTS_DELIVERED,
+    EVENT_KEYS,
     SURVIVES,
     FENCED,
     LINEARIZABLE,

@@ -16,7 +16,7 @@ use quorate_client::{
     Request as GroupRequest, Secret,
 };
 use quorate_consensus_api::{GroupId, NodeId, Payload, SessionOp};
-use quorate_node::{ReadLevel, SharedMemoryLog};
+use quorate_node::{IdempotencyKey, ReadLevel, SharedMemoryLog};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
@@ -704,4 +704,32 @@ async fn partition_stores_schema_of_its_state_machine() {
     let error = started.map(drop).unwrap_err().to_string();
     assert!(error.contains(RETYPED), "{error}");
     host.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn command_with_key_is_applied_once_for_clients_and_hosts() {
+    let cluster = ListeningHosts::start(ClientAccess::default()).await;
+    let client = cluster.connect(ClientCredentials::default()).await.unwrap();
+    let host = &cluster.members[&2].partitions;
+    let key = IdempotencyKey::new("order-1").unwrap();
+    let command = |value| Append(vec!["j".into(), "p".into()], value);
+    assert_eq!(
+        client
+            .propose_with_key(&key, command(1))
+            .await
+            .unwrap()
+            .response,
+        0
+    );
+    // The retries find the key, although the split separates the keys of the command.
+    host.split("m").await.unwrap();
+    let of_client = client.propose_with_key(&key, command(1)).await.unwrap();
+    let of_host = host.propose_with_key(&key, command(1)).await.unwrap();
+    for retry in [of_client, of_host] {
+        assert_eq!((retry.response, retry.is_replayed), (0, true));
+    }
+    assert_eq!(
+        client.propose_with_key(&key, command(2)).await,
+        Err(Error::KeyReused)
+    );
 }

@@ -18,7 +18,7 @@ use bytes::{Buf, BufMut, Bytes};
 use quorate_consensus_api::{ApplyContext, Failure, LogTime};
 
 use crate::applier::keys::paged_queue::{PAGE_BYTES, PagedQueue};
-pub(crate) use crate::applier::keys::records::StoredKeys;
+pub use crate::applier::keys::records::StoredKeys;
 use crate::applier::{AnyApplier, OpenTransaction};
 use crate::format::request_header::{KeyHash, KeyHeader};
 use crate::reply::KeyedReply;
@@ -99,7 +99,7 @@ impl KeyUse {
 
 /// The stored part of [`Keys`]. A clone shares the pages, and serves as a snapshot.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct KeyQueues {
+pub struct KeyQueues {
     /// An encoded [`KeyUse`] for each key, oldest first.
     uses: PagedQueue,
     responses: PagedQueue,
@@ -109,15 +109,57 @@ impl KeyQueues {
     fn use_at(&self, position: u64) -> Option<KeyUse> {
         KeyUse::decode(&self.uses.get(position, KeyUse::BYTES)?)
     }
+
+    fn response_of(&self, key_use: &KeyUse) -> Option<Bytes> {
+        let len = key_use.response_len?.into();
+        self.responses
+            .get(key_use.response_at, len)
+            .map(Bytes::from)
+    }
+
+    /// Returns whether there are no keys.
+    pub const fn is_empty(&self) -> bool {
+        self.uses.len() == 0
+    }
+
+    /// Returns all keys, oldest first.
+    pub fn into_entries(self) -> impl Iterator<Item = KeyEntry> {
+        let positions = self.uses.range().clone().step_by(KeyUse::BYTES as usize);
+        positions.filter_map(move |position| {
+            let key_use = self.use_at(position)?;
+            Some(KeyEntry {
+                header: key_use.header,
+                time: key_use.time,
+                response: self.response_of(&key_use),
+            })
+        })
+    }
+}
+
+/// A key with the outcome of its command, as it moves to the table of another group.
+#[derive(Debug)]
+pub struct KeyEntry {
+    /// The hashes of the key and of its fingerprint.
+    pub header: KeyHeader,
+    /// The log time at which the command was applied.
+    pub time: LogTime,
+    /// The response, if it is cached.
+    pub response: Option<Bytes>,
 }
 
 /// The idempotency keys of a replica.
 #[derive(Debug)]
-pub(crate) struct Keys {
+pub struct Keys {
     limits: &'static KeyLimits,
     queues: KeyQueues,
     /// The position of each key's [`KeyUse`].
     positions: BTreeMap<KeyHash, u64>,
+}
+
+impl Default for Keys {
+    fn default() -> Self {
+        Self::new(&KeyLimits::CURRENT)
+    }
 }
 
 impl Keys {
@@ -148,7 +190,7 @@ impl Keys {
 
     /// Removes the keys whose retention has passed, and their responses.
     #[inline]
-    pub(crate) fn expire(&mut self, now: LogTime) {
+    pub fn expire(&mut self, now: LogTime) {
         while !self.positions.is_empty()
             && let position = self.queues.uses.range().start
             && let Some(oldest) = self.queues.use_at(position)
@@ -164,7 +206,7 @@ impl Keys {
 
     /// Returns the reply to a command that must not be applied. Returns `None` for a new key that
     /// has room.
-    fn reply_without_applying(&self, header: KeyHeader) -> Option<KeyedReply> {
+    pub fn reply_without_applying(&self, header: KeyHeader) -> Option<KeyedReply> {
         let position = self.positions.get(&header.key);
         let Some(earlier) = position.and_then(|position| self.queues.use_at(*position)) else {
             let is_full = self.positions.len() >= self.limits.keys_max;
@@ -173,14 +215,24 @@ impl Keys {
         if earlier.header != header {
             return Some(KeyedReply::KeyReused);
         }
-        let response = earlier
-            .response_len
-            .and_then(|len| self.queues.responses.get(earlier.response_at, len.into()));
-        Some(KeyedReply::Replayed(response.map(Bytes::from)))
+        Some(KeyedReply::Replayed(self.queues.response_of(&earlier)))
+    }
+
+    /// Adds a key of another table, unless it is known. The key may exceed the limit of new keys.
+    /// Returns false if the records of a database have no room for it.
+    pub fn inherit(&mut self, entry: &KeyEntry) -> bool {
+        if self.positions.contains_key(&entry.header.key) {
+            return true;
+        }
+        let has_room = self.queues.uses.len() + KeyUse::BYTES <= self.limits.ring_bytes();
+        if has_room {
+            self.insert(entry.header, entry.time, entry.response.as_deref());
+        }
+        has_room
     }
 
     /// Adds the key of an applied command. `response` is `None` if it could not be encoded.
-    fn insert(&mut self, header: KeyHeader, time: LogTime, response: Option<&[u8]>) {
+    pub fn insert(&mut self, header: KeyHeader, time: LogTime, response: Option<&[u8]>) {
         let KeyQueues { uses, responses } = &mut self.queues;
         let response = response.filter(|bytes| bytes.len() <= self.limits.response_bytes_max);
         let key_use = KeyUse {

@@ -13,11 +13,12 @@ pub(crate) mod late_entries;
 pub(crate) mod machine;
 pub(crate) mod point_in_time;
 mod responses;
-mod restore_point;
+pub(crate) mod restore_point;
 pub(crate) mod schema;
 pub(crate) mod sessions;
 pub(crate) mod skipped;
 mod snapshot_extension;
+pub(crate) mod snapshot_prefix;
 pub(crate) mod statistics;
 #[cfg(test)]
 mod tests;

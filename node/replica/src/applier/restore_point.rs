@@ -25,7 +25,7 @@ pub(crate) struct RestorePoint {
     earlier: Vec<(Index, Index)>,
     /// The clusters that have created the restored events of the outbox, oldest first. Each has
     /// the sequence number of its last event.
-    event_origins: Vec<(ClusterId, u64)>,
+    pub(super) event_origins: Vec<(ClusterId, u64)>,
 }
 
 wire!(RestorePoint {
@@ -135,8 +135,8 @@ impl AnyApplier {
 }
 
 /// Returns the origins of the `pending` events. The `old` cluster has created those that it has
-/// not `inherited`.
-fn origins_of(
+/// not `inherited`. No origin claims a number above the pending events.
+pub fn origins_of(
     pending: Option<RangeInclusive<u64>>,
     inherited: &[(ClusterId, u64)],
     old: Option<ClusterId>,
@@ -149,6 +149,11 @@ fn origins_of(
     if origins.last().is_none_or(|(_, last)| last < pending.end()) {
         origins.extend(old.map(|old| (old, *pending.end())));
     }
+    // A partition may have received only the older events, and continues with the next number.
+    for (_, last) in &mut origins {
+        *last = (*last).min(*pending.end());
+    }
+    origins.dedup_by_key(|(_, last)| *last);
     origins
 }
 
@@ -167,6 +172,7 @@ mod tests {
         for (pending, expected) in [
             (None, &[][..]),
             (Some(3..=5), &[(FIRST, 5)]),
+            (Some(2..=3), &[(FIRST, 3)]),
             (Some(5..=9), &[(FIRST, 5), (SECOND, 9)]),
             (Some(6..=9), &[(SECOND, 9)]),
         ] {

@@ -24,7 +24,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::recovery::backup::signature::ServiceSignature;
 use crate::recovery::backup::{BackupError, BackupInfo};
 
-const MAGIC: &[u8; 8] = b"QRMBACK\n";
+/// The first bytes of a backup of a single group.
+pub const MAGIC: &[u8; 8] = b"QRMBACK\n";
 /// The first bytes of a backup of partitions, whose format `quorate-partitions` defines.
 pub const PARTITIONS_BACKUP_MAGIC: &[u8; 8] = b"QRMPART\n";
 /// The bytes 16 to 19 of a snapshot of etcd, which is a bbolt database.

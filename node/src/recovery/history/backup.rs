@@ -148,7 +148,7 @@ impl Base {
 }
 
 /// Adapts a blocking reader to [`AsyncRead`].
-struct Blocking(Box<dyn Read + Send>);
+pub(super) struct Blocking(pub(super) Box<dyn Read + Send>);
 
 impl AsyncRead for Blocking {
     fn poll_read(

@@ -4,6 +4,7 @@
 //! all read a history in the same way: they restore its [`Base`], and apply [`entries_until`] the
 //! requested end.
 
+mod adoption;
 mod backup;
 pub(crate) mod base;
 mod commands;
@@ -17,6 +18,7 @@ mod wall_times;
 
 use quorate_consensus_api::{ClusterName, Entry, GroupId, Index, LogTime};
 
+pub use self::adoption::read_backup_state;
 pub use self::backup::BackupHistory;
 pub use self::base::Base;
 pub use self::commands::{CommandFinder, LoggedCommand};

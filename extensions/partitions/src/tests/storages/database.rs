@@ -109,10 +109,10 @@ fn image_after_failed_transaction_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let database = opened(root.path());
     let view = database.view();
-    assert!(view.image(1024).is_ok());
+    assert!(view.image(1024, None).is_ok());
     let failed = database.commit(1, &mut |_| Err(Failure("the disk failed".to_owned())));
     failed.unwrap_err();
-    assert!(view.image(1024).is_err());
+    assert!(view.image(1024, None).is_err());
 }
 
 #[test]

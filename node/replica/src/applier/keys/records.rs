@@ -19,22 +19,23 @@ const USES_RECORD: u32 = 0x4000_0000;
 const RESPONSES_RECORD: u32 = 0x5000_0000;
 
 /// The positions of the queues that a database holds. The default is a database without keys.
-#[derive(Default, Debug)]
-pub(crate) struct StoredKeys {
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct StoredKeys {
     uses: Range<u64>,
     responses: Range<u64>,
 }
 
 impl StoredKeys {
     /// Appends the start and the end (`u64` each) of both queues.
-    pub(crate) fn encode(&self, out: &mut impl BufMut) {
+    pub fn encode(&self, out: &mut impl BufMut) {
         for range in [&self.uses, &self.responses] {
             out.put_u64_le(range.start);
             out.put_u64_le(range.end);
         }
     }
 
-    pub(crate) fn decode(from: &mut Bytes) -> Option<Self> {
+    /// Reverses [`encode`](Self::encode).
+    pub fn decode(from: &mut Bytes) -> Option<Self> {
         let mut range = || Some(from.try_get_u64_le().ok()?..from.try_get_u64_le().ok()?);
         Some(Self {
             uses: range()?,
@@ -45,7 +46,7 @@ impl StoredKeys {
 
 impl Keys {
     /// Returns the records that have changed since `stored`, and updates `stored`.
-    pub(crate) fn changed_records(&self, stored: &mut StoredKeys) -> BTreeMap<u32, Vec<u8>> {
+    pub fn changed_records(&self, stored: &mut StoredKeys) -> BTreeMap<u32, Vec<u8>> {
         let mut records = BTreeMap::new();
         for (first_record, queue, stored) in [
             (USES_RECORD, &self.queues.uses, &mut stored.uses),
@@ -73,7 +74,7 @@ impl Keys {
 
     /// Replaces the keys with those that a database has `stored`. `record` reads a record, and
     /// `damaged` returns the error for a record.
-    pub(crate) fn load(
+    pub fn load(
         &mut self,
         stored: &StoredKeys,
         record: impl Fn(u32) -> Result<Bytes, Failure>,

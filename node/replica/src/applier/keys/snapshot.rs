@@ -20,7 +20,7 @@ use crate::cluster_version::ClusterVersion;
 
 impl Keys {
     /// Takes a snapshot of the keys. The pages are shared, not copied.
-    pub(crate) fn snapshot(&self) -> KeyQueues {
+    pub fn snapshot(&self) -> KeyQueues {
         self.queues.clone()
     }
 
@@ -34,24 +34,39 @@ impl Keys {
         if !version.has_keys() {
             return Ok(Self::new(self.limits));
         }
-        let mut read = || {
-            let len = read_u64(from)?;
-            let mut from = from.take(len);
-            Ok(KeyQueues {
-                uses: PagedQueue::read_from(&mut from)?,
-                responses: PagedQueue::read_from(&mut from)?,
-            })
+        let len = read_u64(from).map_err(damaged_or_unreadable)?;
+        self.read_queues(&mut from.take(len))
+    }
+
+    /// Reads what [`KeyQueues::write_to`] wrote. The result has the limits of `self`.
+    pub fn read_queues(&self, from: &mut dyn Read) -> Result<Self, Failure> {
+        let mut read = || PagedQueue::read_from(from).map_err(damaged_or_unreadable);
+        let queues = KeyQueues {
+            uses: read()?,
+            responses: read()?,
         };
-        let damaged = || Failure("the idempotency keys in the snapshot are damaged".to_owned());
-        let queues = read().map_err(|error: io::Error| match error.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => damaged(),
-            _ => error.into(),
-        })?;
         Self::from_queues(self.limits, queues).ok_or_else(damaged)
     }
 }
 
+fn damaged() -> Failure {
+    Failure("the idempotency keys in the snapshot are damaged".to_owned())
+}
+
+fn damaged_or_unreadable(error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => damaged(),
+        _ => error.into(),
+    }
+}
+
 impl KeyQueues {
+    /// Writes the queue of the keys, and then the queue of the responses.
+    pub fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.uses.write_to(out)?;
+        self.responses.write_to(out)
+    }
+
     /// Writes the keys if the agreed `version` has them, and then the `sessions` as of `time`.
     pub(crate) fn write_with_sessions(
         &self,
@@ -63,8 +78,7 @@ impl KeyQueues {
         if version.has_keys() {
             let keys_len = self.uses.encoded_len() + self.responses.encoded_len();
             out.write_all(&(keys_len + sessions.encoded_len(time)).to_le_bytes())?;
-            self.uses.write_to(out)?;
-            self.responses.write_to(out)?;
+            self.write_to(out)?;
         }
         sessions.write_to(time, out)
     }

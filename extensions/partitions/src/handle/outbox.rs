@@ -1,0 +1,188 @@
+//! [`Partitions::deliver_outbox`]: runs the deliverer of a single group on each replica of a host.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::future::pending;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, OnceLock};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use quorate_consensus_api::{GroupId, Index};
+use quorate_lock::{ignore_poison, lock};
+use quorate_node::internal::{NodeInternals, OutboxSource, PendingEvents, deliver_from};
+use quorate_node::{Delivery, Node, ReadLevel};
+use tokio::sync::Notify;
+
+use crate::erased::ShardHandle;
+use crate::error::Error;
+use crate::handle::Partitions;
+use crate::map::placement::Stage;
+use crate::partition::Partition;
+use crate::partitioned_outbox::PartitionedOutbox;
+use crate::shard::Shard;
+use crate::shard::events::{OutboxRead, token_of};
+use crate::shard::request::ShardCommand;
+use crate::timer::cancel_on;
+
+impl<S: Partition + PartitionedOutbox<S::Command>> Partitions<S> {
+    /// Passes the events of all partitions to `deliver`, at least once, until the partitions of
+    /// this host stop. Run this on every host. Each partition delivers like
+    /// [`Node::deliver_outbox`], and `deliver` is called concurrently for different partitions.
+    ///
+    /// The guarantees hold for each key, across splits, moves, recoveries and restores. The events
+    /// of a key are delivered in order, each with the same
+    /// [`idempotency_key`](Delivery::idempotency_key) every time. The
+    /// [`fencing_token`](Delivery::fencing_token) rises for each key, so a receiver must compare
+    /// only the tokens of the same key. The [`sequence`](Delivery::sequence) is not unique, and may
+    /// fall for a key after a split or a restore.
+    ///
+    /// A failing delivery delays the later events of its partition, and is a health problem of its
+    /// host. No event is delivered while a host runs release 0.1.3.
+    pub async fn deliver_outbox<F, E>(&self, deliver: impl FnMut(Delivery<S::Event>) -> F) -> Error
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        const {
+            assert!(
+                S::OUTBOX.is_some(),
+                "add `quorate::outbox::declare_outbox!();` to the implementation of `StateMachine` or `DiskStateMachine`"
+            );
+        }
+        let context = self.context();
+        let deliver = Mutex::new(deliver);
+        let mut groups = BTreeSet::new();
+        let mut deliverers = FuturesUnordered::new();
+        loop {
+            let changed = context.latest.changed();
+            if context.is_stopped.load(Ordering::Acquire) {
+                return Error::Stopped;
+            }
+            for (group, replica) in self.replicas_to_deliver(&groups) {
+                groups.insert(group);
+                deliverers.push(deliver_group::<S, _, _>(group, replica, &deliver));
+            }
+            if deliverers.is_empty() {
+                changed.await;
+            } else if let Some(Some(ended)) = cancel_on(changed, deliverers.next()).await {
+                groups.remove(&ended);
+            }
+        }
+    }
+
+    /// Returns the running replicas of this host that may deliver, except those of `groups`.
+    fn replicas_to_deliver(&self, groups: &BTreeSet<GroupId>) -> Vec<(GroupId, ShardHandle)> {
+        let context = self.context();
+        if !context.latest.can_inherit() {
+            return Vec::new();
+        }
+        let map = context.latest.get();
+        let replicas = ignore_poison(context.replicas.read());
+        let selected = replicas.iter().filter(|(group, replica)| {
+            // The survivor of a frozen group applies entries that a recovery may discard.
+            !groups.contains(*group)
+                && map.stage(**group) != Some(Stage::Frozen)
+                && replica.status().stopped.is_none()
+        });
+        selected.map(|(group, it)| (*group, it.clone())).collect()
+    }
+}
+
+/// Delivers the events of `replica` until it stops. Returns `group`.
+async fn deliver_group<S, F, E>(
+    group: GroupId,
+    replica: ShardHandle,
+    deliver: &Mutex<impl FnMut(Delivery<S::Event>) -> F>,
+) -> GroupId
+where
+    S: Partition + PartitionedOutbox<S::Command>,
+    F: Future<Output = Result<(), E>>,
+    E: Display,
+{
+    loop {
+        let source = ShardOutbox {
+            node: replica.clone().typed::<S>(),
+            skipped_indexes: OnceLock::new(),
+            outdated: Notify::new(),
+        };
+        let delivering = deliver_from(&replica, &source, |delivery| (*lock(deliver))(delivery));
+        if cancel_on(source.outdated.notified(), delivering)
+            .await
+            .is_some()
+        {
+            return group;
+        }
+    }
+}
+
+/// The outbox of a local replica, until an import replaces its events.
+struct ShardOutbox<S: Partition> {
+    node: Node<Shard<S>>,
+    /// The shard's skipped indexes at the first read.
+    skipped_indexes: OnceLock<u64>,
+    /// Notified when the deliverer must forget its progress.
+    outdated: Notify,
+}
+
+impl<S: Partition + PartitionedOutbox<S::Command>> ShardOutbox<S> {
+    /// Returns the number of the oldest event, and the events that this group may acknowledge.
+    async fn read(
+        &self,
+        count_max: usize,
+    ) -> Result<(Option<u64>, PendingEvents<S::Event>), String> {
+        let read = move |shard: &Shard<S>| shard.read_outbox(count_max);
+        let read = self
+            .node
+            .read_internal(ReadLevel::AtLeast(Index::ZERO), read);
+        match read.await.map_err(|error| error.to_string())?? {
+            OutboxRead::Read {
+                skipped_indexes,
+                oldest,
+                pending,
+            } if *self.skipped_indexes.get_or_init(|| skipped_indexes) == skipped_indexes => {
+                return Ok((oldest, pending));
+            }
+            OutboxRead::NotServed if self.skipped_indexes.get().is_none() => {
+                let (events, origins) = (Vec::new(), Vec::new());
+                return Ok((None, PendingEvents { events, origins }));
+            }
+            _ => {}
+        }
+        self.restart().await
+    }
+
+    /// Makes [`deliver_group`] drop this future, and begin again.
+    async fn restart<T>(&self) -> T {
+        self.outdated.notify_one();
+        pending().await
+    }
+}
+
+impl<S: Partition + PartitionedOutbox<S::Command>> OutboxSource for ShardOutbox<S> {
+    type Event = S::Event;
+
+    async fn oldest(&self) -> Result<Option<u64>, String> {
+        Ok(self.read(1).await?.0)
+    }
+
+    async fn pending(&self, count_max: usize) -> Result<PendingEvents<S::Event>, String> {
+        match self.read(count_max).await? {
+            (Some(oldest), pending) if pending.events.is_empty() => {
+                Err(format!("event {oldest} waits for the end of a split"))
+            }
+            (_, pending) => Ok(pending),
+        }
+    }
+
+    async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
+        let skipped_indexes = self.skipped_indexes.get().copied().unwrap_or_default();
+        let command = ShardCommand::of_acknowledgement(skipped_indexes, S::acknowledge(sequence));
+        let written = self.node.propose_internal(command).await;
+        let token = token_of(&written.map_err(|error| error.to_string())?.1);
+        match token {
+            Some(token) => Ok(token),
+            None => self.restart().await,
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! [`Inheritance`]: the records that follow the user's state to another group, in a split, a
+//! recovery or a restore.
+//!
+//! The idempotency keys name no key of the state, so a new group inherits all of them.
+
+use std::iter;
+
+use bytes::Bytes;
+use quorate_consensus_api::{Index, LogTime};
+use quorate_node::internal::{KeyEntry, KeyHashes, KeyHeader, KeyQueues};
+use serde::{Deserialize, Serialize};
+
+use crate::mutation::mutated;
+use crate::partition::Partition;
+use crate::shard::apply::Applying;
+use crate::shard::events::Origins;
+use crate::shard::transfer::Progress;
+
+/// Upper bound of the size of an encoded [`InheritedKey`] without its response, in bytes.
+const KEY_BYTES: usize = 48;
+
+/// The records of a shard or of a single group, as of one position of its log.
+pub(crate) struct Inheritance {
+    /// The origins of the events, if the state has an outbox.
+    pub(crate) origins: Option<Origins>,
+    pub(crate) keys: KeyQueues,
+}
+
+/// A part of an [`Inheritance`] that fits into a command. A shard may receive a part twice. Logs and
+/// backups store the variant indexes: add variants at the end.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Inherited {
+    /// The origins of the events.
+    Origins(Origins),
+    /// Some idempotency keys, oldest first.
+    Keys(Vec<InheritedKey>),
+    /// The highest index that the state has seen.
+    Index(Index),
+}
+
+/// The encoding of a [`KeyEntry`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct InheritedKey {
+    hashes: KeyHashes,
+    time: LogTime,
+    response: Option<Bytes>,
+}
+
+impl Inheritance {
+    /// Returns parts of about `part_bytes`. A response that does not fit into `bytes_max` is omitted,
+    /// so its retries learn only that the command was applied.
+    pub(crate) fn into_parts(
+        self,
+        part_bytes: usize,
+        bytes_max: usize,
+    ) -> impl Iterator<Item = Inherited> + Send {
+        let encoded = move |entry: KeyEntry| InheritedKey {
+            hashes: entry.header.to_bytes(),
+            time: entry.time,
+            response: entry
+                .response
+                .filter(|it| KEY_BYTES + it.len() <= bytes_max),
+        };
+        let mut keys = self.keys.into_entries().map(encoded).peekable();
+        let next_part = move || {
+            let mut bytes = 0;
+            let mut fits = |key: &InheritedKey| {
+                let is_first = bytes == 0;
+                bytes += KEY_BYTES + key.response.as_ref().map_or(0, Bytes::len);
+                is_first || bytes <= part_bytes
+            };
+            let part: Vec<_> = iter::from_fn(|| keys.next_if(&mut fits)).collect();
+            (!part.is_empty()).then_some(Inherited::Keys(part))
+        };
+        let origins = self.origins.map(Inherited::Origins);
+        origins.into_iter().chain(iter::from_fn(next_part))
+    }
+}
+
+impl<S: Partition> Applying<'_, S> {
+    /// Adds `part` to a shard that does not serve yet. Fails with the response to the step.
+    pub(super) fn inherit(&mut self, part: Inherited) -> Result<(), Progress> {
+        match part {
+            Inherited::Origins(origins) => self.metadata.events.inherit(origins),
+            Inherited::Index(issued) => self.skip_indexes(issued),
+            Inherited::Keys(_) if mutated("shard/keys-not-inherited") => {}
+            Inherited::Keys(keys) => {
+                for key in keys {
+                    let entry = KeyEntry {
+                        header: KeyHeader::from_bytes(key.hashes),
+                        time: key.time,
+                        response: key.response,
+                    };
+                    if !self.keys.inherit(&entry) {
+                        let reason = "the group has no room for more idempotency keys; try again when older keys have expired";
+                        return Err(Progress::Refused(reason.to_owned()));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets the idempotency keys and the events of a state that an import has replaced.
+    pub(super) fn forget_inheritance(&mut self) {
+        // Unlike a new table, this keeps the positions by which a database finds its changed records.
+        self.keys.expire(LogTime(u64::MAX));
+        self.metadata.events.clear();
+    }
+}
