@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, iter};
 
-use quorate_consensus_api::internal::database::{ExportFn, Records};
+use bytes::Bytes;
+use quorate_consensus_api::internal::database::{Database, ExportFn, Records};
 use quorate_consensus_api::{ApplyContext, Failure, GroupId, Index, LogTime, Payload};
 use quorate_durable::Access;
 use quorate_durable::internal::{Claim, LockedFile};
@@ -32,8 +33,10 @@ use crate::image::Spool;
 use crate::key::KeyRange;
 use crate::shard::backend::{Disk, EncodedPage, Migration, PageError};
 use crate::shard::database;
+use crate::shard::events::numbers_of;
 use crate::shard::factory::Factory;
 use crate::shard::request::encode_with_header;
+use crate::span::Span;
 
 /// The user's function that opens or creates the database in a directory.
 type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
@@ -172,6 +175,36 @@ impl<D: DiskPartition> Directories<D> {
         Ok((spool, version))
     }
 
+    /// Fails unless the pages in `spool` bring the event `oldest` into a new database. A single group
+    /// never calls `copy_range`, so nothing has shown yet that its pages carry events.
+    fn check_has_event(&self, spool: &Spool, version: u32, oldest: u64) -> Result<(), Failure> {
+        let scratch = self.create_scratch()?;
+        let state = self.open_state(&scratch.0)?;
+        let database = database::of(&state)?;
+        for number in 0..spool.image(Span::Range(KeyRange::all()), version).chunks {
+            self.lock.share()?; // a shutdown must not wait for the remaining pages
+            // The database holds one page at a time, so it needs little space.
+            apply(
+                &*database,
+                version,
+                LogTime::ZERO,
+                D::delete_range(KeyRange::all()),
+            )?;
+            apply(
+                &*database,
+                version,
+                LogTime::ZERO,
+                decode_page::<D>(spool.chunk(number)?)?,
+            )?;
+            if numbers_of(&state)?.is_some_and(|events| *events.start() == oldest) {
+                return Ok(());
+            }
+        }
+        Err(Failure(format!(
+            "no page has event {oldest} of the outbox; let `copy_range` return the pending events of its keys, with their numbers"
+        )))
+    }
+
     /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files,
     /// it may be the only copy.
     fn set_aside(&self, group: GroupId) -> io::Result<()> {
@@ -285,7 +318,12 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         let database = database::of(&self.open_state(&scratch.0)?)?;
         database.replace(Index::ZERO, version, from, Records::new())?;
         let claim = self.disk.claim_copy_of(&scratch.0)?;
-        self.spool_pages(&database.view(), KeyRange::all(), bytes_max, claim)
+        let state = database.view();
+        let (spool, needed) = self.spool_pages(&state, KeyRange::all(), bytes_max, claim)?;
+        if let Some(events) = numbers_of(&state)? {
+            self.check_has_event(&spool, version.max(needed), *events.start())?;
+        }
+        Ok((spool, needed))
     }
 
     fn temporary_file(&self) -> io::Result<File> {
@@ -304,19 +342,37 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
             )));
         }
         let database = database::of(&state)?;
-        let at = ApplyContext {
-            index: Index::ZERO,
-            offset: 0,
-            time: LogTime(migration.time_ms),
-        };
-        database.commit(migration.from, &mut |execute| {
-            let command = D::Command::decode(migration.page.clone())
-                .map_err(|error| Failure(format!("the page does not decode: {error}")))?;
-            execute(at, command).map(|_| Records::new())
-        })?;
+        let page = decode_page::<D>(migration.page)?;
+        apply(&*database, migration.from, LogTime(migration.time_ms), page)?;
         database.commit(migration.to, &mut |_| Ok(Records::new()))?;
         pages_of(&*state, migration.range, bytes_max).collect()
     }
+}
+
+fn decode_page<D: DiskPartition>(page: Bytes) -> Result<D::Command, Failure> {
+    D::Command::decode(page).map_err(|error| Failure(format!("the page does not decode: {error}")))
+}
+
+/// Commits `command` in a temporary database.
+fn apply<D: DiskPartition>(
+    database: &dyn Database<OnDisk<D>>,
+    version: u32,
+    time: LogTime,
+    command: D::Command,
+) -> Result<(), Failure> {
+    let at = ApplyContext {
+        index: Index::ZERO,
+        offset: 0,
+        time,
+    };
+    let mut command = Some(command);
+    database.commit(version, &mut |execute| {
+        command
+            .take()
+            .map(|command| execute(at, command))
+            .transpose()?;
+        Ok(Records::new())
+    })
 }
 
 /// Returns all pages of `range`, up to the first error.

@@ -277,8 +277,9 @@ impl Transfer<'_> {
             responses,
             snapshot,
         } = contents.map_err(|failure| self.unreadable(&failure))?;
+        let inheritance = inheritance.map_err(|failure| self.unreadable(&failure))?;
         // This host's map log may lack the agreement that the old group has already used.
-        if skipped > 0 || self.router.context.latest.can_skip_indexes() {
+        if skipped > 0 || !inheritance.is_empty() || self.router.context.latest.can_skip_indexes() {
             let issued = Index(self.replica.status().last.0.saturating_add(skipped));
             self.router
                 .send_step(self.new_group, &ShardStep::SkipIndexes(issued))
@@ -307,7 +308,6 @@ impl Transfer<'_> {
             });
             self.deliver(stream::iter(deliveries).boxed()).await?;
         }
-        let inheritance = inheritance.map_err(|failure| self.unreadable(&failure))?;
         let parts = inheritance.into_parts(
             chunk_bytes,
             chunk_capacity(self.replica.command_bytes_max()),

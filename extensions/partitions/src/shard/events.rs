@@ -105,7 +105,8 @@ pub(crate) fn with_own(mut inherited: Origins, own: Option<ClusterId>) -> Origin
     inherited
 }
 
-fn numbers_of<S: Partition>(state: &S) -> Result<Numbers, Failure> {
+/// Returns the numbers of the events in `state`.
+pub(crate) fn numbers_of<S: Partition>(state: &S) -> Result<Numbers, Failure> {
     S::OUTBOX.map_or(Ok(None), |outbox| (outbox.pending)(state))
 }
 

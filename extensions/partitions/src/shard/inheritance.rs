@@ -47,6 +47,10 @@ pub struct InheritedKey {
 }
 
 impl Inheritance {
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.origins.is_none() && self.keys.is_empty()
+    }
+
     /// Returns parts of about `part_bytes`. A response that does not fit into `bytes_max` is omitted,
     /// so its retries learn only that the command was applied.
     pub(crate) fn into_parts(

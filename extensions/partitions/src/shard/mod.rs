@@ -76,7 +76,7 @@ struct Memory<S> {
     half: Option<S>,
     /// The records by which the shard detects retries of exactly-once commands.
     responses: Responses,
-    keys: Keys,
+    keys: Box<Keys>,
     empty: Empty<S>,
 }
 
@@ -87,7 +87,7 @@ impl<S: Partition> Shard<S> {
         let storage = Storage::Memory(Memory {
             half: None,
             responses: Responses::default(),
-            keys: Keys::default(),
+            keys: Box::default(),
             empty,
         });
         Self {

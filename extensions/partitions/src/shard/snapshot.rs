@@ -97,8 +97,8 @@ pub(super) fn restore<S: Partition>(
     shard.metadata = Metadata::default();
     memory.responses = Responses::default();
     memory.half = None;
-    memory.keys = Keys::default();
-    (shard.metadata, memory.responses, memory.keys) = read_header(from)?;
+    *memory.keys = Keys::default();
+    (shard.metadata, memory.responses, *memory.keys) = read_header(from)?;
     if shard.metadata.outgoing.is_some() {
         let half = memory.half.insert((memory.empty)());
         read_part(from, |part| half.restore_at(version, part))?;

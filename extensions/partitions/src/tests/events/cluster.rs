@@ -178,7 +178,7 @@ impl Outside {
                     _ = actor
                         .process
                         .timeout(SECOND, actor.partitions.split(key))
-                        .await
+                        .await;
                 }
                 (1, Some(from)) => {
                     let moved =

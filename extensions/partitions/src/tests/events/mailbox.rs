@@ -26,7 +26,7 @@ use crate::{
 pub(super) const DUE_AT: LogTime = LogTime(WALL_START.0 + 40_000);
 
 thread_local! {
-    /// Whether `split_off` leaves the upper half without events, as a service may do by mistake.
+    /// Whether `split_off` and `copy_range` omit the events, as a service may do by mistake.
     pub(super) static FORGETS_OUTBOX: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -216,8 +216,8 @@ const FILE: &str = "mailbox";
 impl DiskMailbox {
     pub(super) fn open(directory: &Path) -> Result<Self, DiskError> {
         let path = directory.join(FILE);
-        let stored = fs::read(&path).map_or_default(|it| postcard::from_bytes(&it).unwrap());
-        let content = Mutex::new(stored);
+        let stored = fs::read(&path).ok().map(|it| postcard::from_bytes(&it));
+        let content = Mutex::new(stored.transpose()?.unwrap_or_default());
         Ok(Self { path, content })
     }
 
@@ -309,7 +309,9 @@ impl DiskPartition for DiskMailbox {
         let mut rows = content.table.query(Lookup::Rows(range.clone())).into_iter();
         Ok(rows.next().map(|(key, values)| {
             let events = content.events.clone().into_iter();
-            let events = events.filter(|(_, event)| event.key == key).collect();
+            let events = events
+                .filter(|(_, event)| event.key == key && !FORGETS_OUTBOX.get())
+                .collect();
             Page {
                 command: Command::Insert([(key, values)].into(), events),
                 next: rows.next().map(|(key, _)| key),
