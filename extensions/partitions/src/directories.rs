@@ -9,15 +9,17 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{io, iter};
 
-use quorate_consensus_api::internal::database::{ExportFn, Records};
+use bytes::Bytes;
+use quorate_consensus_api::internal::database::{Database, ExportFn, Records};
 use quorate_consensus_api::{ApplyContext, Failure, GroupId, Index, LogTime, Payload};
 use quorate_durable::Access;
-use quorate_durable::internal::LockedFile;
+use quorate_durable::internal::{Claim, LockedFile};
 use quorate_lock::lock;
 use quorate_node::internal::OnDiskInternals;
 use quorate_node::{DiskError, Host, OnDisk};
@@ -31,8 +33,10 @@ use crate::image::Spool;
 use crate::key::KeyRange;
 use crate::shard::backend::{Disk, EncodedPage, Migration, PageError};
 use crate::shard::database;
+use crate::shard::events::numbers_of;
 use crate::shard::factory::Factory;
 use crate::shard::request::encode_with_header;
+use crate::span::Span;
 
 /// The user's function that opens or creates the database in a directory.
 type OpenFn<D> = dyn Fn(&Path) -> Result<D, DiskError> + Send + Sync;
@@ -150,6 +154,57 @@ impl<D: DiskPartition> Directories<D> {
         Ok(scratch)
     }
 
+    /// Writes the pages of `range` to a temporary file, within `claim`. Also returns the highest
+    /// version that a page needs.
+    fn spool_pages(
+        &self,
+        database: &D,
+        range: KeyRange,
+        bytes_max: usize,
+        mut claim: Claim,
+    ) -> Result<(Spool, u32), Failure> {
+        let mut version = 0;
+        let pages = pages_of(database, range, bytes_max).map(|page| {
+            let page = page?;
+            self.lock.share()?; // a shutdown must not wait for the remaining pages
+            claim.spend(page.command.len() as u64)?;
+            version = page.version.max(version);
+            Ok::<_, Failure>(page.command)
+        });
+        let spool = Spool::in_file(self.temporary_file()?, pages)?;
+        Ok((spool, version))
+    }
+
+    /// Fails unless the pages in `spool` bring the event `oldest` into a new database. A single group
+    /// never calls `copy_range`, so nothing has shown yet that its pages carry events.
+    fn check_has_event(&self, spool: &Spool, version: u32, oldest: u64) -> Result<(), Failure> {
+        let scratch = self.create_scratch()?;
+        let state = self.open_state(&scratch.0)?;
+        let database = database::of(&state)?;
+        for number in 0..spool.image(Span::Range(KeyRange::all()), version).chunks {
+            self.lock.share()?; // a shutdown must not wait for the remaining pages
+            // The database holds one page at a time, so it needs little space.
+            apply(
+                &*database,
+                version,
+                LogTime::ZERO,
+                D::delete_range(KeyRange::all()),
+            )?;
+            apply(
+                &*database,
+                version,
+                LogTime::ZERO,
+                decode_page::<D>(spool.chunk(number)?)?,
+            )?;
+            if numbers_of(&state)?.is_some_and(|events| *events.start() == oldest) {
+                return Ok(());
+            }
+        }
+        Err(Failure(format!(
+            "no page has event {oldest} of the outbox; let `copy_range` return the pending events of its keys, with their numbers"
+        )))
+    }
+
     /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files,
     /// it may be the only copy.
     fn set_aside(&self, group: GroupId) -> io::Result<()> {
@@ -243,23 +298,37 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
     ) -> Result<(Spool, u32), Failure> {
         let _share = self.lock.share()?;
         // Claim the space of the pages first, so that no export is made in vain.
-        let mut claim = self.disk.claim_copy_of(state)?;
+        let claim = self.disk.claim_copy_of(state)?;
         let scratch = self.create_scratch()?;
         let directory = scratch.0.join("copy");
         create_private(&directory)?;
         export(&directory)?;
         let copy = (self.open)(&directory).map_err(failure)?;
-        let mut version = 0;
-        let pages = pages_of(&copy, range, bytes_max).map(|page| {
-            let page = page?;
-            self.lock.share()?; // a shutdown must not wait for the remaining pages
-            claim.spend(page.command.len() as u64)?;
-            version = page.version.max(version);
-            Ok::<_, Failure>(page.command)
-        });
+        self.spool_pages(&copy, range, bytes_max, claim)
+    }
+
+    fn spool_snapshot(
+        &self,
+        version: u32,
+        from: &mut dyn Read,
+        bytes_max: usize,
+    ) -> Result<(Spool, u32), Failure> {
+        let _share = self.lock.share()?;
+        let scratch = self.create_scratch()?;
+        let database = database::of(&self.open_state(&scratch.0)?)?;
+        database.replace(Index::ZERO, version, from, Records::new())?;
+        let claim = self.disk.claim_copy_of(&scratch.0)?;
+        let state = database.view();
+        let (spool, needed) = self.spool_pages(&state, KeyRange::all(), bytes_max, claim)?;
+        if let Some(events) = numbers_of(&state)? {
+            self.check_has_event(&spool, version.max(needed), *events.start())?;
+        }
+        Ok((spool, needed))
+    }
+
+    fn temporary_file(&self) -> io::Result<File> {
         // The open file outlives its name, so that nothing is left behind.
-        let spool = Spool::in_file(File::create_new(scratch.0.join("pages"))?, pages)?;
-        Ok((spool, version))
+        File::create_new(self.create_scratch()?.0.join("file"))
     }
 
     fn migrate(&self, migration: Migration, bytes_max: usize) -> Result<Vec<EncodedPage>, Failure> {
@@ -273,19 +342,37 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
             )));
         }
         let database = database::of(&state)?;
-        let at = ApplyContext {
-            index: Index::ZERO,
-            offset: 0,
-            time: LogTime(migration.time_ms),
-        };
-        database.commit(migration.from, &mut |execute| {
-            let command = D::Command::decode(migration.page.clone())
-                .map_err(|error| Failure(format!("the page does not decode: {error}")))?;
-            execute(at, command).map(|_| Records::new())
-        })?;
+        let page = decode_page::<D>(migration.page)?;
+        apply(&*database, migration.from, LogTime(migration.time_ms), page)?;
         database.commit(migration.to, &mut |_| Ok(Records::new()))?;
         pages_of(&*state, migration.range, bytes_max).collect()
     }
+}
+
+fn decode_page<D: DiskPartition>(page: Bytes) -> Result<D::Command, Failure> {
+    D::Command::decode(page).map_err(|error| Failure(format!("the page does not decode: {error}")))
+}
+
+/// Commits `command` in a temporary database.
+fn apply<D: DiskPartition>(
+    database: &dyn Database<OnDisk<D>>,
+    version: u32,
+    time: LogTime,
+    command: D::Command,
+) -> Result<(), Failure> {
+    let at = ApplyContext {
+        index: Index::ZERO,
+        offset: 0,
+        time,
+    };
+    let mut command = Some(command);
+    database.commit(version, &mut |execute| {
+        command
+            .take()
+            .map(|command| execute(at, command))
+            .transpose()?;
+        Ok(Records::new())
+    })
 }
 
 /// Returns all pages of `range`, up to the first error.
