@@ -1,6 +1,7 @@
 //! Shared support code for tests of whole clusters. The test suites are the other directories of
 //! `tests/`. `tests/Cargo.toml` lists the suites and the features that each requires.
 
+pub mod blocked_log;
 pub mod browser;
 #[cfg(feature = "__engine")]
 mod cluster_setup;

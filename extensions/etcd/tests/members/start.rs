@@ -11,8 +11,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorate_etcd::wire::{MemberAddRequest, MemberAddResponse, PutRequest, PutResponse};
+use quorate_tests::blocked_log::BlockedLog;
 use quorate_tests::http::{self, status_and_body};
-use quorate_tests::process::{Process, output_of};
+use quorate_tests::process::{Process, is_installed, output_of};
 use quorate_tests::wait::{Wait, eventually_blocking};
 use tokio::time::timeout;
 
@@ -78,8 +79,8 @@ fn assert_alive_and_not_ready(cluster: &EtcdCluster, id: u64) {
 
 /// Reads from `stream` until `text` has arrived.
 fn read_until(stream: &mut TcpStream, text: &[u8]) {
-    let patience = Some(Wait::DEFAULT.timeout);
-    stream.set_read_timeout(patience).unwrap();
+    let read_timeout = Some(Wait::DEFAULT.timeout);
+    stream.set_read_timeout(read_timeout).unwrap();
     let mut received = Vec::new();
     while !received.ends_with(text) {
         let mut byte = [0];
@@ -90,12 +91,15 @@ fn read_until(stream: &mut TcpStream, text: &[u8]) {
 
 #[tokio::test]
 async fn member_that_reads_its_log_is_alive_and_stops_on_sigterm() {
+    if !is_installed("python3", "member_that_reads_its_log") {
+        return;
+    }
     let mut cluster = stopped_member().await;
-    replace_by_pipe(&cluster.data(1).join("log/PLACE"));
     for flag in ["--force-new-cluster=false", "--force-new-cluster"] {
         cluster.flags.push(flag);
+        let mut log = BlockedLog::new(&cluster.data(1));
         cluster.spawn(1, "new");
-        // This probe waits 5 s for the start, in which the member reaches the pipe.
+        log.wait_for_reader();
         assert_eq!(status(&cluster, 1, "client", "/readyz"), 503);
         assert_alive_and_not_ready(&cluster, 1);
         cluster.terminate(1);

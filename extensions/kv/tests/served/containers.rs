@@ -1,10 +1,11 @@
 //! The start and the stop of the process, as a container's probes and signals see them.
 
-use std::{fs, thread};
+use std::thread;
 
+use quorate_tests::blocked_log::BlockedLog;
 use quorate_tests::first_process::assert_sigterm_ends;
 use quorate_tests::http;
-use quorate_tests::process::output_of;
+use quorate_tests::process::{is_installed, output_of};
 use quorate_tests::process_cluster::ProcessCluster;
 use quorate_tests::wait::eventually_blocking;
 
@@ -24,15 +25,17 @@ fn probe(process: &ProcessCluster, path: &str) -> Option<u16> {
 
 #[test]
 fn member_that_reads_its_log_is_alive_but_not_ready_and_obeys_sigterm() {
+    if !is_installed("python3", "member_that_reads_its_log") {
+        return;
+    }
     let mut process = ProcessCluster::default();
     launch(&mut process);
     process.process(1).wait_for_log(STARTED);
     process.terminate(1);
-    // A read of a pipe never returns.
-    fs::remove_file(process.data(1).join("IDENTITY")).unwrap();
-    output_of(&mut process.command_for(1, "mkfifo", "{data}/IDENTITY")).unwrap();
+    let mut log = BlockedLog::new(&process.data(1));
     launch(&mut process);
-    eventually_blocking("liveness", || probe(&process, "/health") == Some(200));
+    log.wait_for_reader();
+    assert_eq!(probe(&process, "/health"), Some(200));
     assert_eq!(probe(&process, "/ready"), Some(503));
     assert!(connect(&process.address(1, "redis")).is_err());
     process.terminate(1);

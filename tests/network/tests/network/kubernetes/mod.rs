@@ -6,11 +6,11 @@ mod runtime;
 mod stateful_set;
 
 use std::fs;
-use std::process::Command;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate_tests::blocked_log::BlockedLog;
 use quorate_tests::process::{Dialog, is_installed};
 use serde_json::Value;
 
@@ -22,19 +22,6 @@ use crate::network;
 /// The host of the kubelet and of the client.
 const OUTSIDE: usize = 0;
 const REPLICAS: usize = 5;
-
-/// Takes a lease on each segment of a log, so that opening the log blocks until this script's input
-/// ends. Prints a line once it has the leases, and another once a process waits for them.
-const BLOCK_LOG: &str = r#"
-import fcntl, glob, signal, sys
-signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGIO])
-segments = [open(path) for path in glob.glob(sys.argv[1] + "/*/*.wal")]
-for segment in segments:
-    fcntl.fcntl(segment, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-print(len(segments), flush=True)
-sys.stdin.readline()
-print(signal.SIGIO in signal.sigpending(), flush=True)
-"#;
 
 /// Starts a client that adds 1 to the counter until `totals` is closed, and returns its last total.
 /// Each total must follow the total before it, so no write is lost or applied twice.
@@ -124,14 +111,9 @@ impl Cluster<'_> {
 
     /// Restarts a pod whose log takes longer to open than the liveness probe would tolerate.
     fn start_slowly(&mut self, runtime: &Runtime, ordinal: usize) {
-        let mut blocker = None;
+        let mut log = None;
         self.set.delete(&[ordinal], || {
-            let mut python = Command::new("python3");
-            python
-                .args(["-c", BLOCK_LOG])
-                .arg(runtime.volume(&pod_name(ordinal)));
-            let started = blocker.insert(Dialog::start(&mut python).unwrap());
-            assert_ne!(started.receive().unwrap(), "0", "the log has no segment");
+            log = Some(BlockedLog::new(&runtime.volume(&pod_name(ordinal))));
         });
         let limit = runtime.manifest.probe("livenessProbe").failure_threshold;
         self.set
@@ -140,13 +122,7 @@ impl Cluster<'_> {
                 set.pods[&ordinal].liveness.count > 2 * limit
             });
         self.await_write();
-        let mut blocker = blocker.unwrap();
-        blocker.send("").unwrap();
-        assert_eq!(
-            blocker.receive().unwrap(),
-            "True",
-            "the node has not opened its log"
-        );
+        log.unwrap().wait_for_reader();
     }
 }
 
