@@ -9,9 +9,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures::future::select;
 use futures::stream::{self, BoxStream, StreamExt};
-use quorate::client::Permission;
 use quorate::{ApplyContext, Node, Queryable, Raft, StateMachine, snapshot_with_serde};
 use quorate_service::{Context, OwnListener, Service, ServiceError, Stopping, grpc};
 use tokio::time::{MissedTickBehavior, interval};
@@ -72,17 +70,12 @@ impl counter_server::Counter for Api {
     type WatchStream = BoxStream<'static, Result<Total, Status>>;
 
     async fn add(&self, request: Request<Amount>) -> Result<Response<Total>, Status> {
-        grpc::authorize(&request, Permission::Write)?;
         let total = self.node.propose(request.get_ref().value).await;
         let value = total.map_err(grpc::status)?;
         Ok(Response::new(Total { value }))
     }
 
-    async fn watch(
-        &self,
-        request: Request<WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let authorization = grpc::authorize(&request, Permission::Read)?;
+    async fn watch(&self, _: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let mut ticks = interval(Duration::from_secs(1));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let totals = stream::unfold((self.node.clone(), ticks), |(node, mut ticks)| async {
@@ -90,11 +83,8 @@ impl counter_server::Counter for Api {
             let total = node.read(|counter| Total { value: counter.0 }).await;
             Some((total.map_err(grpc::status), (node, ticks)))
         });
-        // The stream must neither delay the stop, nor outlive its secret.
-        let end = select(
-            Box::pin(self.stopping.wait()),
-            Box::pin(authorization.revoked()),
-        );
+        // The stream must not delay the stop.
+        let end = self.stopping.wait();
         Ok(Response::new(totals.take_until(end).boxed()))
     }
 }
@@ -103,11 +93,9 @@ async fn serve_grpc(
     Context { node, stopping, .. }: Context<Counter, Flags>,
     listener: OwnListener,
 ) -> Result<(), ServiceError> {
-    let stop = stopping.wait();
     let api = CounterServer::new(Api { node, stopping });
-    let connections = listener.connections(&["h2"]);
-    let server = Server::builder().serve_with_incoming_shutdown(api, connections, stop);
-    Ok(server.await?)
+    let reading = &["/counter.Counter/Watch"];
+    grpc::serve(Server::builder(), api, listener, reading).await
 }
 
 fn main() -> ExitCode {

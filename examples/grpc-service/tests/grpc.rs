@@ -107,6 +107,11 @@ async fn secrets_of_clients_decide_each_call_and_reload_ends_stream() {
     ] {
         assert_eq!(client.add(request).await.unwrap_err().code(), code);
     }
+    let mut from_web_page = with_secret(amount, WRITERS);
+    let origin = "https://example.com".parse().unwrap();
+    from_web_page.metadata_mut().insert("origin", origin);
+    let refusal = client.add(from_web_page).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::PermissionDenied);
     let total = client.add(with_secret(amount, WRITERS)).await.unwrap();
     assert_eq!(total.get_ref().value, 1);
 
@@ -114,7 +119,7 @@ async fn secrets_of_clients_decide_each_call_and_reload_ends_stream() {
     let mut totals = totals.unwrap().into_inner();
     process.write_file("readers", "the-next-secret-of-the-readers");
     process.process(1).signal("-HUP");
-    let end = async { while totals.message().await.unwrap().is_some() {} };
+    let end = async { while totals.message().await.is_ok_and(|total| total.is_some()) {} };
     tokio::time::timeout(Wait::DEFAULT.timeout, end)
         .await
         .unwrap();

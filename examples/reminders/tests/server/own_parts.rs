@@ -187,7 +187,7 @@ fn stop_waits_for_server_and_task_that_await_it_while_node_serves() {
 #[test]
 fn stop_waits_for_connection_on_other_task_and_web_pages_are_refused() {
     async fn serve(context: Context<Sum, NoFlags>, port: OwnListener) -> Result<(), ServiceError> {
-        let mut connections = Box::pin(port.connections(&[]));
+        let mut connections = Box::pin(port.unchecked_connections(&[]));
         while let Some(client) = connections.next().await {
             let (mut client, node, stop) = (client?, context.node.clone(), context.stopping.wait());
             tokio::spawn(async move {

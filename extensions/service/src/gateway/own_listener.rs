@@ -44,7 +44,7 @@ pub struct OwnListener {
     flag: &'static str,
     tcp: TcpListener,
     settings: PortSettings,
-    stopping: Stopping,
+    pub(crate) stopping: Stopping,
     drain_timeout: Duration,
     /// Dropped once the port and all its connections are closed.
     is_open: oneshot::Sender<()>,
@@ -69,6 +69,9 @@ impl OwnListener {
         }
     }
 
+    /// Returns the connections of a protocol of your own. **Anybody can connect, so the server must
+    /// [authorize](Connection::authorizer) each request.** For gRPC, `grpc::serve` does that.
+    ///
     /// Accepts connections until the member stops, which closes the port and ends the stream. The
     /// stream yields no error, because the port logs its errors and continues. The stop waits for
     /// the open connections, so close each after its current request.
@@ -77,7 +80,7 @@ impl OwnListener {
     /// ALPN `protocols`: `h2` for gRPC. Of the connections without an
     /// [authorized](Authorizer::authorize) request, the port keeps the newest `connections_max`.
     /// All other limits are up to the server.
-    pub fn connections(
+    pub fn unchecked_connections(
         self,
         protocols: &'static [&'static str],
     ) -> impl Stream<Item = io::Result<Connection>> + Send + use<> {

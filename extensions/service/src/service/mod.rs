@@ -299,7 +299,7 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
     /// of `flag`, or `None` for no server. The members of `dev` use that port and the next two.
     ///
     /// The port has the TLS of the client port, and serves other machines under the same conditions
-    /// as the gateway. **So `serve` must [authorize](crate::Authorizer) each request.** The port is
+    /// as the gateway. `grpc::serve` checks the credential of each call. The port is
     /// open before `/ready` passes. `serve` must run until the [stop](Context::stopping), and then
     /// complete its requests. Its failure stops the member.
     pub fn server<T>(
