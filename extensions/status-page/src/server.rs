@@ -35,19 +35,19 @@ pub struct StatusPage {
     /// Reports a page that is open by choice.
     check: Option<HealthCheckGuard>,
     /// Set while the page has no node.
-    vacancy: Option<Vacancy>,
+    node_slot: Option<NodeSlot>,
 }
 
 /// The means to give a node to a waiting page.
-struct Vacancy {
+struct NodeSlot {
     responder: Arc<OnceLock<Responder>>,
     /// Puts the page's task under the node's supervision.
     supervisor: oneshot::Sender<Arc<dyn StatusSource>>,
 }
 
-impl fmt::Debug for Vacancy {
+impl fmt::Debug for NodeSlot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Vacancy")
+        f.write_str("NodeSlot")
     }
 }
 
@@ -98,7 +98,7 @@ impl StatusPage {
                 source.supervise(Box::pin(accept(listener, responder))),
             ),
             check,
-            vacancy: None,
+            node_slot: None,
         })
     }
 
@@ -125,7 +125,7 @@ impl StatusPage {
             address,
             accepting: PortTask::spawn(&Handle::current(), accepting),
             check: None,
-            vacancy: Some(Vacancy {
+            node_slot: Some(NodeSlot {
                 responder,
                 supervisor,
             }),
@@ -148,15 +148,15 @@ impl StatusPage {
         if config.password.is_some() {
             config.rule().check([&port]).map_err(invalid_input)?;
         }
-        let vacancy = self.vacancy.take().ok_or_else(|| {
+        let node_slot = self.node_slot.take().ok_or_else(|| {
             invalid_input("the page has a node already; open another page for this node")
         })?;
         let source: Arc<dyn StatusSource> = Arc::new(node);
         let open_port = config.rule().condition(&port);
         self.check = open_port.and_then(|condition| source.report(condition));
         let responder = Responder::new(source.clone(), None, config);
-        vacancy.responder.get_or_init(|| responder);
-        let _ = vacancy.supervisor.send(source);
+        node_slot.responder.get_or_init(|| responder);
+        let _ = node_slot.supervisor.send(source);
         Ok(())
     }
 

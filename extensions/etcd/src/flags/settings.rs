@@ -181,13 +181,13 @@ impl Settings {
         if member_id("", own_urls) == member_id("", peer_urls) {
             return;
         }
-        let patience = if is_first_start {
+        let wait_max = if is_first_start {
             FIRST_RESOLUTION_TIMEOUT
         } else {
             LATER_RESOLUTION_TIMEOUT
         };
         let fault = mismatch(name, own_urls, peer_urls);
-        match has_same_addresses(own_urls, peer_urls, patience).await {
+        match has_same_addresses(own_urls, peer_urls, wait_max).await {
             Ok(true) => peer_urls.clone_from(own_urls),
             Ok(false) => self.initial = Err(fault),
             Err(unresolved) => self.initial = Err(fault.with_context(unresolved)),

@@ -105,13 +105,13 @@ pub(super) fn has_same_ports(ours: &[String], theirs: &[String]) -> bool {
 /// Returns whether each URL of either list shares an address with a URL of the other list.
 ///
 /// # Errors
-/// A message with a name that was not resolved within `patience`.
+/// A message with a name that was not resolved within `wait_max`.
 pub(super) async fn has_same_addresses(
     ours: &[String],
     theirs: &[String],
-    patience: Duration,
+    wait_max: Duration,
 ) -> Result<bool, String> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + wait_max;
     let ours = resolve_all(ours, deadline).await?;
     let theirs = resolve_all(theirs, deadline).await?;
     let covers = |all: &[BTreeSet<String>], others: &[BTreeSet<String>]| {

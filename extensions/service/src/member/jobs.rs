@@ -125,8 +125,8 @@ impl Jobs {
         Ok(())
     }
 
-    /// Spawns a [`task`](Self::task) that must run until the stop, because `/ready` vouches for its
-    /// port.
+    /// Spawns a [`task`](Self::task) that must run until the stop, because `/ready` reports that its
+    /// port is open.
     pub(crate) fn server<T>(
         &mut self,
         name: &str,
