@@ -81,6 +81,8 @@ pub async fn run_in_service(
         Ok(mut command_line) => {
             command_line.options.service = Some(service);
             command_line.options.signature = Some(signature);
+            command_line.options.serve_flags =
+                root.find_subcommand("serve").map_or_default(required_flags);
             run_within(&command_line, || root).await
         }
         Err(error) => {
@@ -88,6 +90,17 @@ pub async fn run_in_service(
             ExitCode::from(exit_code::USAGE)
         }
     }
+}
+
+/// Returns the flags that `serve` requires beside `--id` and `--data`, each after a space.
+fn required_flags(serve: &clap::Command) -> String {
+    let required = serve.get_arguments().filter(|flag| flag.is_required_set());
+    let with_value = |flag: &Arg| {
+        let name = flag.get_long().filter(|it| !matches!(*it, "id" | "data"))?;
+        let value = flag.get_value_names().and_then(<[_]>::first);
+        Some(format!(" --{name} {}", value.map_or("VALUE", |it| it)))
+    };
+    required.filter_map(with_value).collect()
 }
 
 /// Converts the matches of a subcommand. The derived conversion needs the matches of its parent.

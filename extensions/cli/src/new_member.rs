@@ -104,7 +104,7 @@ pub(crate) fn done_text(
     let name = printable(&member.cluster.name);
     let directory = printable_path(&member.directory);
     let (start, join) = match options.service {
-        Some(service) => serve_commands(member, engine, service),
+        Some(service) => serve_commands(member, engine, service, &options.serve_flags),
         None => settings_to_give(member, engine, state),
     };
     format!(
@@ -146,13 +146,17 @@ fn serve_commands(
     member: &NewMember,
     engine: EngineKind,
     service: ServiceKind,
+    required_flags: &str,
 ) -> (String, String) {
     let program = program_name();
     let data = path_word(service.data_directory(&member.directory));
     let name = shell_word(&member.cluster.name);
     let members = member.cluster.members.iter();
     let peers: Vec<_> = members.map(|id| format!("{id}=HOST:PORT")).collect();
-    let cluster = format!("--cluster {name} --peer {}", peers.join(","));
+    let cluster = format!(
+        "--cluster {name} --peer {}{required_flags}",
+        peers.join(",")
+    );
     let start = format!(
         "{program} serve --id {} --data {data} {cluster}",
         member.node

@@ -57,6 +57,9 @@ pub struct Options {
     /// The signature of that service, whose `restore` refuses the backups of other services.
     #[arg(skip)]
     pub(crate) signature: Option<ServiceSignature>,
+    /// The further flags that the `serve` of that service requires, each after a space.
+    #[arg(skip)]
+    pub(crate) serve_flags: String,
 }
 
 /// The layout of the data directory of a service that is built on `quorate-service`.

@@ -58,6 +58,11 @@ fn restore_after_cluster_loss_bootstraps_new_cluster() {
                 .arg("--into")
                 .arg(cluster.data(id)),
         );
+        let is_complete = |steps: &String| steps.contains("3=HOST:PORT --listen ADDR");
+        assert!(
+            id != 1 || output.as_ref().is_ok_and(is_complete),
+            "{output:?}"
+        );
         let expected = if id == 1 {
             "On the machine of node 2: quorate-kv restore "
         } else {
