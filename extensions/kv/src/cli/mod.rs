@@ -31,6 +31,15 @@ pub fn run(program: &str) -> ExitCode {
     {
         clap::Error::raw(ErrorKind::ArgumentConflict, message + "\n").exit();
     }
+    let replacement = match subcommand.as_str() {
+        "admin" => Some("redis-cli ADMIN WORDS".to_owned()),
+        "unsafely-recover" => Some(format!("{program} recover DIRECTORY")),
+        _ => None,
+    };
+    if let Some(replacement) = replacement {
+        let message = format!("there is no subcommand `{subcommand}`; use `{replacement}`\n");
+        clap::Error::raw(ErrorKind::InvalidSubcommand, message).exit();
+    }
     if let "node" | "join" = subcommand.as_str() {
         words[1] = "serve".into();
         // With discovery, a machine finds out by itself whether it joins.
@@ -100,8 +109,9 @@ fn edit_serve(serve: Command) -> Command {
         .after_help(
             "Example, for the first of three initial members:
   quorate-kv serve --id 1 --data /var/lib/kv --listen 127.0.0.1:6379 \\
-      --peer 1=10.0.0.1:7000,2=10.0.0.2:7000,3=10.0.0.3:7000 --secret-file member.secret \\
-      --client-listen 127.0.0.1:6400 --client-admin-secret-file admin.secret",
+        --peer 1=10.0.0.1:7000,2=10.0.0.2:7000,3=10.0.0.3:7000 --secret-file member.secret \\
+        --requirepass-file client.secret --adminpass-file admin.secret \\
+        --client-listen 127.0.0.1:6400 --client-admin-secret-file admin.secret",
         )
 }
 

@@ -69,12 +69,6 @@ pub(crate) fn prepare(
             ("--port", format!("127.0.0.1:{port}"))
         }
     };
-    let has_client_port = setup.options.client_listen.is_some();
-    if passwords.are_required() && has_client_port && setup.access.is_open_to(Permission::Read) {
-        tracing::warn!(
-            "the client port needs no credential, so its clients bypass the passwords; set --client-secret-file"
-        );
-    }
     let mut ports = ServerPorts::new(flag, address, "pass client.secret to --requirepass-file");
     ports.tls = options.tls_listen.map(|address| ("--tls-listen", address));
     ports.has_password = passwords.are_required();
@@ -100,11 +94,7 @@ pub(crate) fn prepare(
 /// Redis clients need a password. With another `first_port`, a second cluster may be using it.
 fn prepare_local_client_port(setup: &mut MemberSetup, first_port: u16, passwords: &Passwords) {
     let member = &mut setup.options;
-    if passwords.are_required() {
-        if setup.access.is_open_to(Permission::Administer) {
-            setup.access = setup.access.clone().anonymous(Permission::Write);
-        }
-    } else if first_port == FIRST_PORT && member.client_listen.is_none() {
+    if !passwords.are_required() && first_port == FIRST_PORT && member.client_listen.is_none() {
         let own = LOCAL_CLIENT_PORTS.iter().find(|it| Some(it.0) == member.id);
         member.client_listen = own.map(|(_, port)| format!("127.0.0.1:{port}"));
     }

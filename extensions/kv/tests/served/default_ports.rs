@@ -61,8 +61,8 @@ They run the Redis server on 127.0.0.1:6401, 127.0.0.1:6402, 127.0.0.1:6403. Try
 }
 
 #[test]
-fn no_default_client_port_bypasses_password() {
-    with_default_ports("no_default_client_port_bypasses_password", || {
+fn no_client_port_bypasses_password() {
+    with_default_ports("no_client_port_bypasses_password", || {
         let files = Files::new();
         let password = files.write("password", "sesame");
         let start = |words: &str| {
@@ -78,10 +78,16 @@ fn no_default_client_port_bypasses_password() {
         assert!(TcpStream::connect("127.0.0.1:6400").is_err());
 
         drop(local);
-        let opened = start("--data opened --port 6411 --client-port 6400");
+        for port in ["--client-port 6400", "--gateway-port 8000"] {
+            let refused = start(&format!("--data opened --port 6411 {port}"));
+            refused.wait_for_log("would bypass the password of the Redis server");
+            assert!(!refused.wait().success());
+        }
+        files.write("secret", "the-secret-of-the-clients");
+        let opened =
+            start("--data opened --port 6411 --client-port 6400 --client-secret-file secret");
         opened.wait_for_output("quorate-kv status");
-        output_of(kv().arg("members")).expect("the flag has opened the port");
-        let refused = output_of(kv().arg("snapshot")).unwrap_err();
-        assert!(refused.contains("administer"), "{refused}");
+        let refused = output_of(kv().arg("members")).unwrap_err();
+        assert!(refused.contains("secret"), "{refused}");
     });
 }

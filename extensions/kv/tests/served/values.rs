@@ -149,3 +149,14 @@ fn help_of_serve_has_only_usual_flags() {
         &["--key-bytes-max", "--scrub-rate"],
     );
 }
+
+#[test]
+fn removed_subcommands_name_their_replacements() {
+    for (removed, replacement) in [
+        ("admin", "redis-cli ADMIN"),
+        ("unsafely-recover", "quorate-kv recover"),
+    ] {
+        let error = output_of(kv().arg(removed)).unwrap_err();
+        assert!(error.contains(replacement), "{error}");
+    }
+}

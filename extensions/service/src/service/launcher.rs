@@ -4,6 +4,7 @@ use axum::Router;
 use clap::ArgMatches;
 use futures::{FutureExt, TryFutureExt};
 use quorate::Node;
+use quorate::client::Permission;
 use quorate_program::{Explanation, shell_word};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -53,6 +54,7 @@ impl<S: Servable> Launcher<'_, S> {
         for server in &mut servers {
             server.add_to(setup, port_offset)?;
         }
+        refuse_bypass(setup, &servers)?;
         Ok(servers)
     }
 
@@ -173,6 +175,36 @@ impl<S: Servable> Launcher<'_, S> {
         }
         Ok(routes)
     }
+}
+
+/// Refuses a member on which one server requires a password, while another port offers the same
+/// data to every user of the machine.
+fn refuse_bypass<S: Servable>(
+    setup: &MemberSetup,
+    servers: &[PlannedServer<S>],
+) -> Result<(), Explanation> {
+    // `--client-secret-optional` is a step towards the first secret, and the status reports it.
+    let is_open = setup.access.is_open_to(Permission::Read)
+        && !setup.options.common.client_secrets.client_secret_optional;
+    let is_server_open = |it: &&PlannedServer<S>| match it.server {
+        Server::Independent(_) => !it.ports.has_password,
+        _ => is_open,
+    };
+    let (open, remedy) = match servers.iter().find(is_server_open) {
+        Some(server) => (&*server.name, server.ports.remedy),
+        None if is_open && setup.options.client_listen.is_some() => {
+            ("the client port", CLIENTS_REMEDY)
+        }
+        None => return Ok(()),
+    };
+    let Some(protected) = servers.iter().find(|it| it.ports.has_password) else {
+        return Ok(());
+    };
+    let cause = format!(
+        "{open} needs no credential, so its clients would bypass the password of {}",
+        protected.name
+    );
+    Err(Explanation::new(cause).with_remedy(format!("close that port, or {remedy}")))
 }
 
 /// Enables idempotency keys once all members run, so that the first key does not depend on them.
