@@ -285,4 +285,8 @@ pub struct Findings {
     pub client_address: Option<String>,
     /// Whether the part that manages the members, such as discovery, never gives this member a vote.
     pub is_permanent_learner: bool,
+    /// The version of the service's state machine that this member runs, and the agreed version, if
+    /// this group only coordinates the service, as the map of partitions does. They replace the
+    /// group's own versions in the report.
+    pub service_versions: Option<(u32, u32)>,
 }

@@ -67,11 +67,10 @@ pub(crate) fn show(cluster: &ClusterState, options: &Options) -> Result<bool, Fa
     Ok(problems.iter().all(|it| it.kind.is_chosen()) && errors.is_empty())
 }
 
-/// Returns the health of the cluster, if its state machine declares a version. The version of the
-/// map of partitions is not that of the service.
+/// Returns the health of the cluster, if its state machine declares a version.
 fn versioned(cluster: &ClusterState) -> Option<&Health> {
     let health = cluster.health.as_ref()?;
-    (health.newest_version() > 0 && cluster.is_partitioned != Some(true)).then_some(health)
+    (health.newest_version() > 0 && upgrade::reports_service_version(cluster)).then_some(health)
 }
 
 /// Returns the report of each endpoint. Every report has the problems that all endpoints show

@@ -22,7 +22,8 @@ use crate::text::{printable, table};
 /// Number of groups that are checked at the same time.
 const CHECKS_MAX: usize = 16;
 
-const PARTITIONS_ARE_AUTOMATIC: &str = "partitions cannot be finalized by hand: each group agrees on a version once all its hosts run it";
+/// The last release whose hosts of partitions report the version of the map instead of the service's.
+const REPORTS_MAP_VERSION: &str = "0.1.3";
 
 /// The options of `upgrade`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -65,13 +66,19 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let cluster = ClusterState::collect(endpoints, options, credentials).await;
     let finalizes = settings.action == Some(Action::Finalize);
-    if finalizes && cluster.is_partitioned == Some(true) {
-        return Err(PARTITIONS_ARE_AUTOMATIC.to_owned().into());
-    }
     let SelectedGroups {
         groups,
         listing_error,
-    } = select_groups(&cluster, endpoints, credentials, options).await?;
+    } = match (cluster.is_partitioned, options.group) {
+        (Some(true), None | Some(0)) => select_map(&cluster)?,
+        (Some(true), Some(_)) if finalizes => {
+            let cause = "all partitions are finalized together";
+            return Err(Explanation::new(cause)
+                .with_remedy("leave out --group")
+                .into());
+        }
+        _ => select_groups(&cluster, endpoints, credentials, options).await?,
+    };
     let connect = |address: &str, id| options.admin(&[address], credentials).in_group(id);
     let names_groups = options.group.is_some() || groups.len() > 1;
     let checks = stream::iter(groups).map(async |(id, addresses)| Group {
@@ -98,6 +105,29 @@ pub(crate) async fn run(
     } else {
         Err(Failure::of_lines(errors))
     }
+}
+
+/// Selects the map's group, which reports and finalizes the version of all partitions.
+fn select_map(cluster: &ClusterState) -> Result<SelectedGroups, Failure> {
+    if !reports_service_version(cluster) {
+        let cause = format!(
+            "a host runs quorate {REPORTS_MAP_VERSION}, which does not report the version of the service"
+        );
+        return Err(Explanation::new(cause)
+            .with_remedy("upgrade all hosts")
+            .into());
+    }
+    Ok(SelectedGroups {
+        groups: BTreeMap::from([(GroupId::ZERO, cluster.addresses())]),
+        listing_error: None,
+    })
+}
+
+/// Returns false if a host of partitions may report the version of the map.
+pub(crate) fn reports_service_version(cluster: &ClusterState) -> bool {
+    let members = cluster.health.iter().flat_map(|health| &health.members);
+    let mut releases = members.filter_map(|member| member.report()?.version.as_deref());
+    cluster.is_partitioned != Some(true) || releases.all(|it| it != REPORTS_MAP_VERSION)
 }
 
 /// Returns the health check of the first member that reports the agreed version and has a leader,

@@ -25,6 +25,7 @@ use crate::replica_manager::{Configure, TypedShards};
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
 use crate::statistics::Statistics;
+use crate::upgrade::ServiceVersions;
 
 /// Default replication factor. Lowered if there are fewer hosts.
 const COPIES: usize = 3;
@@ -178,10 +179,6 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     pub fn start(self) -> Result<Partitions<S>, StartError> {
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         self.config.check()?;
-        if self.host.group_config().manual_finalize {
-            let problem = "is set, but partitions create groups at any time, and a new group begins with the new version; remove the option";
-            return Err(OptionError::new("manual_finalize", problem).into());
-        }
         let layout = self.layout()?;
         let statistics = self.statistics(layout.as_ref())?;
         let Self {
@@ -193,7 +190,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             configure_shard,
             ..
         } = self;
-        factory.check()?;
+        let program_version = factory.check()?;
         let launch = Launch {
             host: host.erased(),
             config,
@@ -203,8 +200,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             partition_type: partition_type::<S>(),
             disk: factory.host_disk(),
             lock_release: factory.lock_release(),
+            versions: ServiceVersions::new(host.group_config().manual_finalize, program_version),
             start_map: start_map(host.clone(), configure_map),
-            shards: Box::new(TypedShards {
+            shards: Arc::new(TypedShards {
                 host,
                 factory,
                 configure: configure_shard,
@@ -263,6 +261,8 @@ fn start_map<D: 'static, E: Choice + 'static>(
     Box::new(move |voters, machine, log, lineage| {
         let builder = host.group(MAP_GROUP, voters.iter().copied(), machine);
         let builder = configure(builder)
+            // The operator finalizes the version of the service, and not that of the map.
+            .allowed_version(Some(u32::MAX))
             .replacement_log(log)
             .continue_lineage(lineage);
         let replica = if voters.contains(&host.id()) {

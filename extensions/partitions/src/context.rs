@@ -31,6 +31,7 @@ use crate::rpc::message::Presence;
 use crate::shard::request::Reply;
 use crate::statistics::Statistics;
 use crate::timer::{cancel_on, sleep_until};
+use crate::upgrade::ServiceVersions;
 
 pub(crate) type Replicas = BTreeMap<GroupId, ShardHandle>;
 
@@ -44,6 +45,7 @@ pub(crate) struct HostContext {
     pub(crate) map_replica: RwLock<MapReplica>,
     /// The newest map that this host has seen.
     pub(crate) latest: Arc<LatestMap>,
+    pub(crate) versions: ServiceVersions,
     pub(crate) rpc: Rpc,
     pub(crate) statistics: Statistics,
     pub(crate) replicas: RwLock<Replicas>,
@@ -231,6 +233,14 @@ impl HostContext {
 
     pub(crate) fn replica(&self, group: GroupId) -> Option<ShardHandle> {
         ignore_poison(self.replicas.read()).get(&group).cloned()
+    }
+
+    /// Returns this host's replicas of partitions.
+    pub(crate) fn all_replicas(&self) -> Vec<ShardHandle> {
+        ignore_poison(self.replicas.read())
+            .values()
+            .cloned()
+            .collect()
     }
 
     pub(crate) fn replicas_mut(&self) -> RwLockWriteGuard<'_, Replicas> {

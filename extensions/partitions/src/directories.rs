@@ -200,6 +200,12 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         self.open_state(&self.disk.path_of(group))
     }
 
+    fn program_version(&self) -> Result<u32, Failure> {
+        let scratch = self.create_scratch()?;
+        let state = self.open_state(&scratch.0)?;
+        Ok(D::machine_version(&state))
+    }
+
     fn groups(&self) -> Vec<GroupId> {
         self.known_groups().iter().copied().collect()
     }

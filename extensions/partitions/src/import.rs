@@ -44,7 +44,7 @@ pub(crate) async fn check_format(router: &Router, format: ImageFormat) -> Result
             .await?;
         if version < format.version {
             return Err(Error::refused(format!(
-                "the backup needs version {} of the state machine, and host {host} runs version {version}; upgrade all hosts",
+                "the backup needs version {} of the state machine, and host {host} is at version {version}; upgrade all hosts, and finalize the upgrade",
                 format.version
             )));
         }
@@ -303,7 +303,7 @@ impl Procedure for Inspect {
     }
 }
 
-/// The request for the version of the state machine that a host of this group runs.
+/// The request for the version of the state machine in which a host of this group writes new data.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ProgramVersion(GroupId);
 
@@ -314,7 +314,8 @@ impl Procedure for ProgramVersion {
 
     async fn serve(self, router: &Router) -> Result<u32, Error> {
         let replica = router.replica_with_leader(self.0)?;
-        Ok(replica.read(|shard| shard.program_version()).await?)
+        let program = replica.read(|shard| shard.program_version()).await?;
+        Ok(crate::upgrade::of_new_data(&router.context, program))
     }
 }
 

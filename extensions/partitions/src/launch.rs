@@ -33,6 +33,7 @@ use crate::rpc::identity::IdentityCheck;
 use crate::server::Server;
 use crate::statistics::Statistics;
 use crate::timer::cancel_on;
+use crate::upgrade::{self, ServiceVersions};
 
 /// The host channel that carries the RPCs between routers.
 const CHANNEL: u32 = u32::MAX - 1;
@@ -49,7 +50,8 @@ pub(crate) struct Launch {
     pub(crate) disk: Option<HostDisk>,
     pub(crate) lock_release: Option<LockRelease>,
     pub(crate) start_map: StartMap,
-    pub(crate) shards: Box<dyn Shards>,
+    pub(crate) shards: Arc<dyn Shards>,
+    pub(crate) versions: ServiceVersions,
 }
 
 impl Launch {
@@ -66,6 +68,7 @@ impl Launch {
             lock_release,
             start_map,
             shards,
+            versions,
         } = self;
         let id = host.id();
         let clock = host.clock();
@@ -101,6 +104,7 @@ impl Launch {
             config,
             map_replica: RwLock::new(MapReplica::new(map_replica, disk.as_ref())),
             latest,
+            versions,
             rpc,
             statistics,
             replicas: RwLock::default(),
@@ -115,6 +119,7 @@ impl Launch {
         let router = Arc::new(Router::new(context.clone()));
         let listener_factory = listener_factory(host.clone());
         let gossip = Gossip::new(context.clone(), host.clone(), initial_hosts);
+        let follow_versions = upgrade::follow(context.clone(), host.clone(), shards.clone());
         let replica_manager = ReplicaManager::new(context.clone(), host, shards);
         let server = Server::new(router.clone());
         let reconciler = Reconciler::new(router.clone());
@@ -135,6 +140,8 @@ impl Launch {
             runtime.spawn(report_lost_logs(router.clone())),
             // Balances leaders and replicas, while this host leads the map.
             runtime.spawn(planner::driver::run(router.clone())),
+            // Passes a finalized version to the replicas, and stops a host that is too old.
+            runtime.spawn(async move { _ = follow_versions.await }),
         ];
         Ok(Partitions::new(
             router,

@@ -20,6 +20,7 @@
 //! | `replica_manager` | Starting and removing the replicas of this host. |
 //! | `map_manager`, `gossip` | Running this host's replica of the map, and fetching maps from other hosts. |
 //! | `reconciler` | Executing the steps of splits and moves. |
+//! | `upgrade` | The version of the service's state machine on which all groups may agree. |
 //! | `recovery` | Rebuilding the map and partitions that have lost their quorums. |
 //! | `report`, `statistics` | Collecting the state of all hosts and replicas. |
 //! | `planner` | Deciding on leadership transfers, moves, splits and the replacement of dead hosts. |
@@ -96,6 +97,7 @@ mod statistics;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod upgrade;
 
 quorate_mutation::mutation_module!();
 

@@ -25,6 +25,7 @@ use crate::map::zones::Zones;
 use crate::map_group::MAP_GROUP;
 use crate::rpc::identity::IdentityCheck;
 use crate::timer::{cancel_on, sleep};
+use crate::upgrade;
 
 /// The log of generation `n` has the group number `LOG_BASE + n`, except for generation 0. The map
 /// allocates no such number.
@@ -278,6 +279,10 @@ impl MapManager {
                 .layout
                 .clone()
                 .filter(|_| self.latest.get().epoch() == 0);
+            if layout.is_some() && !upgrade::record_first_version(context).await? {
+                sleep(&*context.clock, context.config.probe_timeout / 4).await;
+                continue;
+            }
             let change = match (layout, self.zones.clone()) {
                 (Some(layout), Some(zones)) => Change::StartedInZones { layout, zones },
                 (layout, _) => Change::Started(layout),
@@ -330,15 +335,19 @@ impl MapManager {
 /// promptly, so without a snapshot a host that restarts while the map has no leader might not find
 /// the map.
 async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
-    // The epoch of the map and the agreed version at the last snapshot.
-    let mut saved = (0, 0);
+    let latest = &context.latest;
+    let state = || {
+        (
+            latest.get().epoch(),
+            latest.version(),
+            latest.service_version(),
+        )
+    };
+    // The state at the last snapshot.
+    let mut saved = (0, 0, 0);
     loop {
-        context
-            .map_where(Time::MAX, |map| {
-                (map.epoch(), context.latest.version()) != saved
-            })
-            .await?;
-        saved = (context.latest.get().epoch(), context.latest.version());
+        context.map_where(Time::MAX, |_| state() != saved).await?;
+        saved = state();
         // The replica's status reports a failed snapshot, and the next change repeats the attempt.
         let _ = replica.take_snapshot().await;
         sleep(&*context.clock, context.config.probe_timeout).await;

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
-use quorate_consensus_api::{Failure, GroupId, NodeId, Time};
+use quorate_consensus_api::{Failure, GroupId, NodeId, StartError, Time};
 use quorate_lock::lock;
 use quorate_node::internal::{AnyNode, GroupBuilderInternals, HostInternals, NodeInternals};
 use quorate_node::{Choice, GroupBuilder, Host};
@@ -28,6 +28,7 @@ use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
+use crate::upgrade::{self, stop_if_outdated};
 
 /// A function that applies the user's options to a group before the group starts.
 pub(crate) type Configure<M, D, E> =
@@ -51,13 +52,18 @@ pub(crate) trait Shards: Send + Sync {
     /// Returns the groups that have a directory.
     fn groups(&self) -> Vec<GroupId>;
 
-    /// Opens the shard of `group`, and starts its replica.
+    /// Returns the version of the state machine.
+    fn program_version(&self, node: AnyNode) -> BoxFuture<'_, Result<u32, Failure>>;
+
+    /// Opens the shard of `group`, and starts its replica. `allowed_version` limits the version on
+    /// which the replica agrees.
     fn start<'a>(
         &'a self,
         node: AnyNode,
         group: GroupId,
         start: &'a Start,
         has_log: bool,
+        allowed_version: Option<u32>,
     ) -> BoxFuture<'a, Result<ShardHandle, String>>;
 
     /// Removes the directory of `group`, if it exists.
@@ -76,12 +82,17 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
         self.factory.groups()
     }
 
+    fn program_version(&self, node: AnyNode) -> BoxFuture<'_, Result<u32, Failure>> {
+        Box::pin(async move { self.factory.program_version(&node).await })
+    }
+
     fn start<'a>(
         &'a self,
         node: AnyNode,
         group: GroupId,
         start: &'a Start,
         has_log: bool,
+        allowed_version: Option<u32>,
     ) -> BoxFuture<'a, Result<ShardHandle, String>> {
         Box::pin(async move {
             let shard = self
@@ -99,11 +110,15 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
                 initial_members.iter().copied(),
                 shard,
             ));
+            let builder = builder.allowed_version(allowed_version);
             let replica = match start {
                 Start::Bootstrap(_) => builder.start(),
                 Start::Join => builder.join().start(),
                 Start::Detached => builder.unsafe_detach().start(),
             };
+            if let Err(StartError::Incompatible { cause, .. }) = &replica {
+                stop_if_outdated(&self.host.erased(), cause);
+            }
             Ok(ShardHandle::new(
                 &replica.map_err(|error| error.to_string())?,
             ))
@@ -119,7 +134,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
 pub(crate) struct ReplicaManager {
     context: Arc<HostContext>,
     host: Host<(), ()>,
-    shards: Box<dyn Shards>,
+    shards: Arc<dyn Shards>,
     /// The groups whose replicas were started as [`Start::Detached`].
     detached: BTreeSet<GroupId>,
     /// The groups whose start or removal has failed with the last map, and the causes.
@@ -130,7 +145,7 @@ impl ReplicaManager {
     pub(crate) const fn new(
         context: Arc<HostContext>,
         host: Host<(), ()>,
-        shards: Box<dyn Shards>,
+        shards: Arc<dyn Shards>,
     ) -> Self {
         Self {
             context,
@@ -298,9 +313,11 @@ impl ReplicaManager {
         {
             return Ok(());
         }
+        let node = self.context.map_replica().erased();
+        let allowed_version = upgrade::allowed_in(&self.context, group);
         let replica = self
             .shards
-            .start(self.context.map_replica().erased(), group, &start, has_log)
+            .start(node, group, &start, has_log, allowed_version)
             .await?;
         self.context.replicas_mut().insert(group, replica);
         if start == Start::Detached {

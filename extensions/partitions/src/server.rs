@@ -33,6 +33,7 @@ use crate::rpc::dedup::ReceivedCommands;
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
 use crate::shard::request::{encoded, is_once};
+use crate::upgrade::FindGroupBelow;
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
 const CALL_BYTES: usize = 1024;
@@ -210,6 +211,7 @@ impl Server {
             BootstrapMap::ID => self.start::<BootstrapMap>(call, body),
             CopyKeys::ID => self.start::<CopyKeys>(call, body),
             LostLogs::ID => self.start::<LostLogs>(call, body),
+            FindGroupBelow::ID => self.start::<FindGroupBelow>(call, body),
             Sample::ID => self.start::<Sample>(call, body),
             TakeLeadership::ID => self.start::<TakeLeadership>(call, body),
             IsImpaired::ID => self.start::<IsImpaired>(call, body),

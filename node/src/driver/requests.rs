@@ -107,6 +107,7 @@ impl<E: Engine> Driver<E> {
                 } => self.administer(now, *admin_request, is_forced, response),
                 Request::Upgrade(response) => drop(response.send(self.replica.upgrade())),
                 Request::FinalizeUpgrade(version) => self.replica.finalize_upgrade(now, version),
+                Request::AllowVersion(version) => self.replica.allow_version(Some(version)),
                 Request::Health(request) => self.take_health_request(now, request),
                 Request::Metrics(response) => drop(response.send(self.current_counts(now))),
                 Request::Warn(warning) => self.replica.warn(warning),

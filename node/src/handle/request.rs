@@ -71,6 +71,7 @@ pub(crate) enum Request {
     Upgrade(oneshot::Sender<Upgrade>),
     /// Proposes the agreement on this version of the state machine.
     FinalizeUpgrade(u32),
+    AllowVersion(u32),
     Health(HealthRequest),
     Metrics(oneshot::Sender<Counts>),
     /// Logs a warning, and adds it to the node's status.
@@ -214,6 +215,7 @@ impl Request {
             | Self::LogPosition(_)
             | Self::Upgrade(_)
             | Self::FinalizeUpgrade(_)
+            | Self::AllowVersion(_)
             | Self::Health(_)
             | Self::Metrics(_)
             | Self::Warn(_)

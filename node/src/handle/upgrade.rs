@@ -1,4 +1,4 @@
-//! The method of [`Node`] that finalizes an upgrade.
+//! The methods of [`Node`] that finalize an upgrade.
 
 use std::pin::pin;
 
@@ -44,6 +44,12 @@ impl<S: StateMachine, D> Node<S, D> {
         } else {
             Err(Error::outcome_unknown(NOT_AGREED))
         }
+    }
+
+    /// Raises the limit that the builder's `allowed_version` has set.
+    pub(crate) fn allow_version(&self, version: u32) {
+        // A stopped node agrees on nothing.
+        let _ = self.shared.send(Request::AllowVersion(version));
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct GroupSetup {
     pub(crate) has_replacement_log: bool,
     /// The lineage of the cluster that the replacement log continues.
     pub(crate) lineage: Option<Lineage>,
+    /// The highest version of the state machine on which the replica may agree.
+    pub(crate) allowed_version: Option<u32>,
 }
 
 impl GroupSetup {

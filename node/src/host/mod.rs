@@ -273,6 +273,11 @@ impl<D, E> Host<D, E> {
         self.ended().await;
     }
 
+    /// Stops the host and all its groups, so that [`run_until`](Self::run_until) returns `cause`.
+    pub(crate) fn fail(&self, cause: StopCause) {
+        self.inner.state.stop(cause);
+    }
+
     /// Waits until `stop` completes, and then shuts the host down. Returns early if the host fails.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use quorate_consensus_api::internal::Lineage;
 use quorate_consensus_api::internal::database::{ExportFn, Records};
 use quorate_consensus_api::{
     Error, Failure, GroupId, Index, LogStorage, NodeId, Queryable, SessionOp, StartError,
-    StateMachine, StoreId,
+    StateMachine, StopCause, StoreId,
 };
 use quorate_replica::internal::{ArchiveProgress, ArchiveReport, Marker};
 use quorate_replica::internal_methods;
@@ -26,6 +26,7 @@ internal_methods! {
     trait NodeInternals[S: StateMachine, D] for Node<S, D> {
         fn erased(self: &Self) -> AnyNode;
         fn coordinator(self: &Self) -> Option<NodeId>;
+        fn allow_version(self: &Self, version: u32) -> ();
         fn is_impaired(self: &Self) -> impl Future<Output = Result<bool, Error>>;
         fn log_position(self: &Self) -> impl Future<Output = Result<LogPosition, Error>>;
         fn metric_families(self: &Self) -> impl Future<Output = Result<Vec<MetricFamily>, Error>>;
@@ -89,6 +90,7 @@ internal_methods! {
     trait HostInternals[D, E] for Host<D, E> {
         fn erased(self: &Self) -> Host<(), ()>;
         fn has_entries(self: &Self, group: GroupId) -> Result<bool, StartError>;
+        fn fail(self: &Self, cause: StopCause) -> ();
         fn random(self: &Self) -> Result<u64, StartError>;
     }
 
@@ -98,6 +100,7 @@ internal_methods! {
 
     trait GroupBuilderInternals[S: StateMachine, D, E] for GroupBuilder<S, D, E> {
         fn unsafe_detach(self: Self) -> Self;
+        fn allowed_version(self: Self, version: Option<u32>) -> Self;
         fn replacement_log(self: Self, log: GroupId) -> Self;
         fn continue_lineage(self: Self, lineage: Option<Lineage>) -> Self;
     }

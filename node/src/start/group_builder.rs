@@ -61,6 +61,7 @@ impl<D, E> Host<D, E> {
             is_detached: false,
             replacement_log: None,
             lineage: None,
+            allowed_version: None,
         }
     }
 }
@@ -80,6 +81,7 @@ pub struct GroupBuilder<S, D, E> {
     /// The group whose log group 0 uses in place of its own log.
     replacement_log: Option<GroupId>,
     lineage: Option<Lineage>,
+    allowed_version: Option<u32>,
 }
 
 impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
@@ -115,6 +117,14 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     #[must_use]
     pub(crate) const fn continue_lineage(mut self, lineage: Option<Lineage>) -> Self {
         self.lineage = lineage;
+        self
+    }
+
+    /// Lets the replica agree on the versions of the state machine up to `version`, and on no later
+    /// version, also in a new group. With `None`, the option `manual_finalize` decides.
+    #[must_use]
+    pub(crate) const fn allowed_version(mut self, version: Option<u32>) -> Self {
+        self.allowed_version = version;
         self
     }
 
@@ -158,6 +168,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             is_detached,
             replacement_log,
             lineage,
+            allowed_version,
         } = self;
         let inner = &host.inner;
         let node = host.id();
@@ -201,6 +212,7 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             simulation_seed: seed,
             has_replacement_log: replacement_log.is_some(),
             lineage,
+            allowed_version,
         };
         let builder =
             Builder::<S, D, D, _, _>::new(host.cluster().to_string(), node, members, machine);

@@ -177,6 +177,7 @@ pub(super) fn launch<E: Engine>(
     replica.set_schema(schema, &applier);
     reconciliation.run(&mut replica, &applier)?;
     replica.continue_lineage(group_setup.as_ref().and_then(|setup| setup.lineage));
+    replica.allow_version(group_setup.as_ref().and_then(|setup| setup.allowed_version));
     replica.set_snapshot_bytes(state.snapshot_bytes);
     replica.start_restored_log(clock.wall());
     // A restored node that lists peers must ask them before it bootstraps alone.

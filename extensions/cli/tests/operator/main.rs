@@ -24,6 +24,7 @@ mod status;
 mod terminal;
 mod until;
 mod upgrade;
+mod upgrade_of_partitions;
 mod values;
 
 use std::process::{Output, Stdio};

@@ -4,12 +4,12 @@ mod administration;
 mod balancing;
 mod recovery;
 mod replacement;
+mod upgrade;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
 use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use quorate_consensus_api::{Clock, NodeId, Time};

@@ -74,6 +74,10 @@ pub(crate) enum Change {
     },
     /// Report: the new group of a split never opens, and the old group serves all its keys again.
     Abandoned(GroupId),
+    /// Sets the service's version of a new cluster. Has no effect once there is a map or a version.
+    BeginAt(u32),
+    /// Raises the service's version. No host can roll back afterwards.
+    Finalize(u32),
 }
 
 impl Change {
@@ -93,6 +97,7 @@ impl Change {
             | Self::Settled { .. } => 0,
             Self::Recovery(_) | Self::Left { .. } | Self::StartedInZones { .. } => 1,
             Self::Abandoned(_) => 2,
+            Self::BeginAt(_) | Self::Finalize(_) => 3,
         }
     }
 }
@@ -109,7 +114,11 @@ impl Map {
             Change::StartedInZones { layout, zones } if self.partitions.is_empty() => {
                 self.initialize_in_zones(&layout, &zones)?
             }
-            Change::Started(_) | Change::StartedInZones { .. } => false,
+            // The map's state machine keeps the service's version beside the map.
+            Change::Started(_)
+            | Change::StartedInZones { .. }
+            | Change::BeginAt(_)
+            | Change::Finalize(_) => false,
             _ if self.partitions.is_empty() => {
                 return Err(Error::unavailable("there is no map yet"));
             }

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, RwLock};
 
-use quorate_consensus_api::{ApplyContext, Failure, SerdeSnapshot, StateMachine};
+use quorate_consensus_api::{ApplyContext, Failure, StateMachine};
 use quorate_lock::ignore_poison;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -13,13 +13,15 @@ use tokio::sync::futures::Notified;
 use crate::error::Error;
 use crate::map::Map;
 use crate::map::change::Change;
+use crate::map::snapshot::MapSnapshot;
 
 /// The version of the map's state machine that has the steps of a recovery. Every host is a member of
 /// group 0, so an agreed version holds for the whole cluster.
 pub(crate) const RECOVERY_VERSION: u32 = 1;
 /// The version from which all frames between hosts have a lineage.
 pub(crate) const LINEAGE_VERSION: u32 = 2;
-/// The version of this program. From this version on, a group skips indexes when it receives keys.
+/// The version of this program. From this version on, a group skips indexes when it receives keys,
+/// the map records the service's version, and the replication factor can change.
 pub(crate) const VERSION: u32 = 3;
 
 /// The newest map that a host has seen. Not a `watch` channel, because that wakes waiters in an
@@ -29,6 +31,8 @@ pub(crate) struct LatestMap {
     published: RwLock<Published>,
     /// The version that all members of group 0 have agreed on.
     version: AtomicU32,
+    /// The version of the service's state machine that this host's log of the map records.
+    service_version: AtomicU32,
     changed: Notify,
 }
 
@@ -54,6 +58,12 @@ impl LatestMap {
     /// Returns the version that all hosts have agreed on.
     pub(crate) fn version(&self) -> u32 {
         self.version.load(Ordering::Acquire)
+    }
+
+    /// Returns the version of the service's state machine that this host's log of the map records.
+    /// It is 0 if there is no record, and falls to 0 when the map is recovered.
+    pub(crate) fn service_version(&self) -> u32 {
+        self.service_version.load(Ordering::Acquire)
     }
 
     /// Returns true once all hosts have agreed on [`RECOVERY_VERSION`]. A host that has never
@@ -131,6 +141,7 @@ pub(crate) struct MapMachine {
     latest: Arc<LatestMap>,
     /// The version that this replica reports to the other members.
     version: u32,
+    service_version: u32,
 }
 
 impl MapMachine {
@@ -139,10 +150,16 @@ impl MapMachine {
             map,
             latest,
             version,
+            service_version: 0,
         }
     }
 
+    /// Publishes the service's version first, because new groups of the map begin at that version.
     fn publish(&self) {
+        let published = &self.latest.service_version;
+        if published.swap(self.service_version, Ordering::AcqRel) != self.service_version {
+            self.latest.wake();
+        }
         self.latest.publish(Published {
             map: self.map.clone(),
             is_own: true,
@@ -158,9 +175,16 @@ impl MapMachine {
 impl StateMachine for MapMachine {
     type Command = Change;
     type Response = Result<(), Error>;
-    type Snapshot = SerdeSnapshot<Map>;
+    type Snapshot = MapSnapshot;
 
     fn apply(&mut self, _: ApplyContext, change: Change) -> Self::Response {
+        match change {
+            Change::BeginAt(version) if self.map.epoch() == 0 && self.service_version == 0 => {
+                self.service_version = version;
+            }
+            Change::Finalize(version) => self.service_version = self.service_version.max(version),
+            _ => {}
+        }
         Arc::make_mut(&mut self.map).apply(change)
     }
 
@@ -179,18 +203,23 @@ impl StateMachine for MapMachine {
     }
 
     fn snapshot(&self) -> Self::Snapshot {
-        SerdeSnapshot(Map::clone(&self.map))
+        MapSnapshot {
+            map: Map::clone(&self.map),
+            service_version: self.service_version,
+        }
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
-        self.map = Arc::new(SerdeSnapshot::read_from(from)?);
+        let snapshot = MapSnapshot::read_from(from)?;
+        self.map = Arc::new(snapshot.map);
+        self.service_version = snapshot.service_version;
         self.latest.disown();
         self.publish();
         Ok(())
     }
 
     fn proofread(_: u32, from: &mut dyn Read) -> Result<(), Failure> {
-        SerdeSnapshot::<Map>::read_from(from).map(drop)
+        MapSnapshot::read_from(from).map(drop)
     }
 
     fn may_block(&self) -> bool {

@@ -6,6 +6,7 @@ pub(crate) mod machine;
 pub(crate) mod placement;
 pub(crate) mod plan;
 pub(crate) mod recovery;
+mod snapshot;
 pub(crate) mod stored;
 #[cfg(test)]
 mod tests;

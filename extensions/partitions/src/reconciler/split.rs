@@ -9,8 +9,8 @@
 //! group, so the old group must not unseal while the new group may still open.
 //!
 //! A database must apply each page at exactly the version of that page. So pages are sent in the
-//! version of the sender's program: the new group refuses them until it has agreed on that version,
-//! and cannot agree on a later version while the sender is a member.
+//! highest version that the sender's host allows: the new group refuses them until it has agreed on
+//! that version, and cannot agree on a later version while the sender is a member.
 
 use std::pin::pin;
 
@@ -38,6 +38,7 @@ use crate::shard::contents::{AnyShard, Contents, Source};
 use crate::shard::import::ImportStep;
 use crate::shard::transfer::{Manifest, Progress, ShardStep, chunk_capacity};
 use crate::span::Span;
+use crate::upgrade;
 
 /// The read level of a transfer. The local replica has applied the seal, and sealed keys never
 /// change.
@@ -72,6 +73,7 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     let (version, span) = replica
         .read(move |shard| (sent_version(shard, is_on_disk), shard.span().cloned()))
         .await?;
+    let version = upgrade::of_new_data(context, version);
     // The old group serves the upper half until the new group has all its voters. A sealed half is
     // unavailable, and must not wait.
     let is_sealed = span.is_some_and(|span| span.cut(&at).is_none());
@@ -264,10 +266,15 @@ impl Transfer<'_> {
             })
             .await?;
         let Contents {
-            version,
+            mut version,
             responses,
             snapshot,
         } = contents.map_err(|failure| self.unreadable(&failure))?;
+        if snapshot.is_none() {
+            let program = self.replica.upgrade().own.machine;
+            let source = self.replica.group();
+            version = upgrade::pin(&self.router.context, source, self.new_group, program).await?;
+        }
         // This host's map log may lack the agreement that the old group has already used.
         if skipped > 0 || self.router.context.latest.can_skip_indexes() {
             let issued = Index(self.replica.status().last.0.saturating_add(skipped));
@@ -307,7 +314,7 @@ impl Transfer<'_> {
                     .map_err(|failure| self.unreadable(&failure))?;
                 self.send_snapshot(version, chunks).await?
             }
-            None => self.send_pages().await?,
+            None => self.send_pages(version).await?,
         };
         if has_opened {
             return Ok(());
@@ -347,12 +354,8 @@ impl Transfer<'_> {
         self.deliver(stream::iter(deliveries).boxed()).await
     }
 
-    /// Sends a state on disk. Returns true if the new group has opened.
-    async fn send_pages(&self) -> Result<bool, TransferError> {
-        let version = self
-            .replica
-            .read_at(LOCAL, |shard| shard.program_version())
-            .await?;
+    /// Sends a state on disk in `version`. Returns true if the new group has opened.
+    async fn send_pages(&self, version: u32) -> Result<bool, TransferError> {
         let KeyRange { start, end } = self.span.bounds();
         // The response to a page without keys gives the key that an earlier attempt has reached.
         let manifest = Manifest::of(self.span.clone(), version, &[]);
@@ -423,6 +426,12 @@ impl Transfer<'_> {
             }
             page => Vec::from_iter(page),
         };
+        if let Some(page) = pages.iter().find(|page| page.version > version) {
+            return Err(TransferError::Impossible(Error::refused(format!(
+                "the keys {} need version {} of the state machine; finalize the upgrade first",
+                self.span, page.version
+            ))));
+        }
         self.check_not_newer_than(version).await?;
         // An empty page skips a range without keys. As the last page, it opens the new group.
         if pages.is_empty() {

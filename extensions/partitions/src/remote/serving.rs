@@ -89,9 +89,11 @@ impl AnyPartitions {
         }
         let map = self.clone();
         let shards = self.clone();
-        listener.add_managed_groups(move |group| {
-            (group == MAP_GROUP).then(|| map.context().map_replica())
-        });
+        let upgraded = self.clone();
+        listener.add_coordinating_group(
+            move |group| (group == MAP_GROUP).then(|| map.context().map_replica()),
+            move |version| upgraded.clone().finalize_for_operator(version),
+        );
         listener.add_managed_groups(move |group| Some(shards.context().replica(group)?.erased()));
         listener.add_extension(AdminService(self.clone()));
         let health_check: Arc<HealthCheck> = Arc::new(listener.health_check());

@@ -29,6 +29,9 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
     /// Opens the state of `group`. Without a log, the state is new.
     fn open(&self, group: GroupId, has_log: bool) -> Result<S, Failure>;
 
+    /// Returns the version of the state machine, which only an open database tells.
+    fn program_version(&self) -> Result<u32, Failure>;
+
     /// Returns the groups that have a directory. Does not block.
     fn groups(&self) -> Vec<GroupId>;
 

@@ -19,13 +19,14 @@ pub(crate) enum Factory<S> {
 
 impl<S: Partition> Factory<S> {
     /// Rejects a state machine that keeps its state on disk, but was opened as a state in memory.
-    pub(crate) fn check(&self) -> Result<(), OptionError> {
+    /// Returns the version of a state machine in memory.
+    pub(crate) fn check(&self) -> Result<Option<u32>, OptionError> {
         let Self::Memory(empty) = self else {
-            return Ok(());
+            return Ok(None);
         };
         let state = empty();
         if state.applied().is_none() && state.database().is_none() {
-            return Ok(());
+            return Ok(Some(state.machine_version()));
         }
         let problem = "keeps its state on a disk of its own; implement `DiskPartition`, and call `open_on_disk`";
         Err(OptionError::new("state machine", problem))
@@ -63,6 +64,14 @@ impl<S: Partition> Factory<S> {
                 })
                 .await
             }
+        }
+    }
+
+    /// Returns the version of the state machine. On disk, this opens a temporary database.
+    pub(crate) async fn program_version(&self, node: &AnyNode) -> Result<u32, Failure> {
+        match self.clone() {
+            Self::Memory(empty) => Ok(empty().machine_version()),
+            Self::Disk(disk) => run(node, disk, |disk| disk.program_version()).await,
         }
     }
 

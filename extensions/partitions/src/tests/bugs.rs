@@ -65,6 +65,9 @@ const BUGS_OF_THE_MAP: &[&str] = &["map/open-group-given-up", "rpc/token-reused"
 /// The bugs that only the tests in `storages::database` catch.
 const BUGS_OF_THE_DATABASE: &[&str] = &["shard/read-during-release"];
 
+/// The bugs that only the tests in `storages::finalization` catch.
+const BUGS_OF_UPGRADES: &[&str] = &["upgrade/transfer-not-pinned"];
+
 /// `QUORATE_BUG` selects the bugs whose names contain its value.
 #[test]
 #[ignore = "takes long"]
@@ -98,6 +101,7 @@ fn bug_list_covers_all_properties_and_mutations() {
         .map(|bug| &bug.0)
         .chain(BUGS_OF_THE_MAP)
         .chain(BUGS_OF_THE_DATABASE)
+        .chain(BUGS_OF_UPGRADES)
         .chain(planner::tests::properties::BUGS.iter().map(|bug| &bug.0));
     assert_eq!(in_code, listed.map(|bug| (*bug).to_owned()).collect());
 }

@@ -261,16 +261,3 @@ async fn complete_report(partitions: &Partitions<Table>) -> Report {
     })
     .await
 }
-
-#[tokio::test]
-async fn start_with_manual_finalize_is_refused() {
-    let host = ClusterSetup::new("table", [1])
-        .config(NodeConfig::default().manual_finalize(true))
-        .for_hosts()
-        .start_host(1);
-    let error = open(&host).hosts([1]).by_hash(1).start().unwrap_err();
-    assert!(
-        error.to_string().contains("manual_finalize is set"),
-        "{error}"
-    );
-}

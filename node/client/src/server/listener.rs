@@ -32,7 +32,7 @@ use crate::server::config::ClientListenerConfig;
 use crate::server::connection::{Limits, Service, outgoing};
 use crate::server::extension::{Extension, ExtensionService};
 use crate::server::handshake::{Admitted, FULL, server_handshake};
-use crate::server::managed_groups::ManagedGroups;
+use crate::server::managed_groups::{Finalize, ManagedGroups};
 use crate::server::old_clients::OldClients;
 use crate::server::service::{GroupService, TypedCalls};
 
@@ -222,6 +222,28 @@ impl ClientListener {
         &self,
         find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
     ) {
+        self.add_managed(find, None);
+    }
+
+    /// Adds the group that coordinates the other groups of an extension, like
+    /// [`add_managed_groups`](Self::add_managed_groups). `finalize` executes the requests to finalize
+    /// an upgrade that an operator sends to this group.
+    pub fn add_coordinating_group<S: StateMachine, D: 'static, F>(
+        &self,
+        find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
+        finalize: impl Fn(u32) -> F + Send + Sync + 'static,
+    ) where
+        F: Future<Output = Result<(), Error>> + Send + 'static,
+    {
+        let finalize: Finalize = Box::new(move |version| Box::pin(finalize(version)));
+        self.add_managed(find, Some(finalize));
+    }
+
+    fn add_managed<S: StateMachine, D: 'static>(
+        &self,
+        find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
+        finalize: Option<Finalize>,
+    ) {
         let Shared {
             host,
             access,
@@ -231,6 +253,7 @@ impl ClientListener {
         let find = Box::new(move |group| Some(find(group)?.erased()));
         let groups = ManagedGroups {
             find,
+            finalize,
             host: host.clone(),
             access: access.clone(),
         };

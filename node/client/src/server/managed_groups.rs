@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use quorate_consensus_api::{Error, GroupId, Membership};
 use quorate_node::Status;
 use quorate_node::internal::AnyNode;
@@ -19,9 +21,14 @@ use crate::server::connection::{Caller, Handled, Handler, Service};
 /// A function that returns the current node of a group.
 type Find = Box<dyn Fn(GroupId) -> Option<AnyNode> + Send + Sync>;
 
+/// A function that finalizes the upgrade of a service to a version.
+pub(crate) type Finalize = Box<dyn Fn(u32) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
+
 /// The groups of one call of [`add_managed_groups`](crate::ClientListener::add_managed_groups).
 pub(crate) struct ManagedGroups {
     pub(crate) find: Find,
+    /// `None` if the groups refuse a finalization.
+    pub(crate) finalize: Option<Finalize>,
     /// `None` if the listener was opened on a node.
     pub(crate) host: Option<Arc<dyn AnyHost>>,
     pub(crate) access: Arc<ClientAccess>,
@@ -61,6 +68,11 @@ impl ManagedGroup {
         let group = self.group;
         let call = match call {
             Call::Admin(call) if keeps_state_and_members(&call) => call,
+            Call::Admin(call @ AdminCall::FinalizeUpgrade { .. })
+                if self.groups.finalize.is_some() =>
+            {
+                call
+            }
             Call::Admin(AdminCall::ReadEntries { .. }) => {
                 let reason = NO_COMMON_POSITION.to_owned();
                 return Err(Error::Refused { reason });
@@ -93,8 +105,13 @@ impl Handler for ManagedGroup {
         let is_read_only = call.permission() == Some(Permission::Read);
         let (result, no_leader_reason) = match self.admit(call, caller.permission) {
             Ok((call, node)) => {
-                let reply =
-                    execute_admin_call(call, &node, self.groups.host.as_deref(), caller).await;
+                let host = self.groups.host.as_deref();
+                let reply = match (call, &self.groups.finalize) {
+                    (AdminCall::FinalizeUpgrade { version }, Some(finalize)) => {
+                        finalize(version).await.map(|()| Bytes::new())
+                    }
+                    (call, _) => execute_admin_call(call, &node, host, caller).await,
+                };
                 let reason = no_leader_reason(&node, &reply);
                 ((node.known_leader(), reply.map(Reply::Query)), reason)
             }

@@ -115,6 +115,7 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
         mut certificates,
         client_address,
         is_permanent_learner,
+        service_versions,
         ..
     } = findings;
     if conditions
@@ -144,6 +145,10 @@ pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config
     report.certificates = certificates;
     report.client_address = client_address;
     report.is_permanent_learner = is_permanent_learner;
+    if let Some((runs, agreed)) = service_versions {
+        report.machine_version = runs;
+        report.agreed_version = Some(agreed);
+    }
 }
 
 /// Converts a condition of `node` into a problem that starts at `now`, and shortens its texts.

@@ -37,6 +37,9 @@ pub(crate) struct Versions {
     pub(crate) agreed: ClusterVersion,
     /// The option [`manual_finalize`](crate::NodeConfig::manual_finalize).
     is_manual: bool,
+    /// The highest version of the state machine that this node may offer, if an extension finalizes
+    /// upgrades for many groups at once. It replaces `is_manual`.
+    allowed: Option<u32>,
     /// Whether this process bootstraps a cluster that has no earlier state, and knows of no member
     /// that offers an earlier version. Such a cluster has no version to roll back to.
     pub(crate) is_cluster_new: bool,
@@ -93,6 +96,7 @@ impl Versions {
             own: ClusterVersion::with_machine(0),
             agreed: ClusterVersion::default(),
             is_manual,
+            allowed: None,
             is_cluster_new: false,
             age: None,
             withdraw_at: Time::MAX,
@@ -365,13 +369,14 @@ impl Versions {
             has_agreed_schema: self.schemas.has_agreement,
             age: self.age(),
             behind: Vec::new(),
-            awaits_finalize: self.holds_back(),
+            awaits_finalize: self.holds_back() && self.offered().machine <= agreed.machine,
         };
         if !agreed.covers(*own) {
             for node in members.members().filter(|node| *node != me) {
                 match reports.get(&node) {
                     Some(VersionReport::Runs(MemberVersion { runs, offers, .. }, _)) => {
-                        upgrade.awaits_finalize |= offers.machine < runs.machine;
+                        let expected = runs.machine.min(self.allowed.unwrap_or(u32::MAX));
+                        upgrade.awaits_finalize |= offers.machine < expected;
                         if !runs.covers(*own) {
                             upgrade.behind.push((node, Some(*runs)));
                         }
@@ -399,7 +404,7 @@ impl Versions {
         asks: bool,
         cx: &mut Context,
     ) {
-        self.is_cluster_new &= offers.machine >= self.own.machine;
+        self.is_cluster_new &= offers.machine >= self.offered().machine;
         let runs = ClusterVersion {
             core: running.core_max,
             ..running.version

@@ -214,6 +214,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .finalize(now, machine, &mut self.requests, &self.cx);
     }
 
+    /// Lets this member agree on the versions of the state machine up to `machine`, and on no later
+    /// version, whatever `manual_finalize` says. The limit never falls, and `None` sets no limit.
+    pub fn allow_version(&mut self, machine: Option<u32>) {
+        self.members.versions.allow(machine);
+    }
+
     /// Keeps the members' addresses up to date.
     #[cold]
     pub(super) fn maintain_addresses(&mut self) {

@@ -14,7 +14,7 @@ use quorate_node::{Host, OnDisk};
 use tempfile::TempDir;
 
 use super::disk_table::{DiskCommand, DiskTable};
-use super::versions::program_version;
+use super::versions::{IS_MANUAL, program_version};
 use crate::image::Image;
 use crate::router::Router;
 use crate::shard::once::{OnceOutcome, RequestId};
@@ -247,6 +247,7 @@ impl<S: Storage> StorageSimulation<S> {
             let requests = requests.clone();
             async move {
                 let groups = short_logs().command_bytes_max(COMMAND_BYTES_MAX);
+                let groups = groups.manual_finalize(IS_MANUAL.get());
                 let piece_bytes_max = if has_clients { 48 } else { 8 };
                 let config = PartitionsConfig::default()
                     .piece_bytes_max(piece_bytes_max)

@@ -15,7 +15,7 @@ use crate::backup::{Error, Summary};
 use crate::tests::world::{SECOND, TIMEOUT};
 
 /// Defines modules whose tests run a script in memory and on disk.
-macro_rules! on_both_storages {
+macro_rules! on_prices_in_both_storages {
     ($($script:ident,)*) => {$(
         mod $script {
             #[test]
@@ -30,8 +30,9 @@ macro_rules! on_both_storages {
         }
     )*};
 }
+pub(super) use on_prices_in_both_storages;
 
-on_both_storages! {
+on_prices_in_both_storages! {
     restore_of_older_backup_migrates,
     restore_of_migrated_backup_keeps_values,
     split_of_group_with_older_version_migrates,

@@ -6,6 +6,7 @@ mod cluster;
 mod database;
 mod disk_reserve;
 pub(crate) mod disk_table;
+mod finalization;
 mod migrations;
 mod prices;
 mod restore_slips;

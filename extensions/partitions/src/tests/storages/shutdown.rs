@@ -53,7 +53,7 @@ fn replica_manager<D: 'static, E: Choice + 'static>(
         factory: Factory::Disk(Arc::new(disk)),
         configure: Box::new(|builder| builder),
     };
-    ReplicaManager::new(router.context.clone(), host.erased(), Box::new(shards))
+    ReplicaManager::new(router.context.clone(), host.erased(), Arc::new(shards))
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The versions of the programs that the simulated hosts run.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use quorate_consensus_api::NodeId;
@@ -12,6 +12,8 @@ pub(super) const CENTS: u32 = 2;
 
 thread_local! {
     static VERSIONS: RefCell<BTreeMap<u64, u32>> = RefCell::default();
+    /// Whether the hosts that start on this thread have `manual_finalize`.
+    pub(super) static IS_MANUAL: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Makes `hosts` run `version` from their next start on, in every simulation of this thread.

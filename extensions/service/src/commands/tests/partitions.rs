@@ -35,14 +35,9 @@ async fn commands_that_examine_partitions_refer_to_quorate() {
     let member = shell.serve(&in_memory(), "a", "data").await;
     shell.ok("upgrade");
     member.listener.add_extension(Partitions);
-    for line in [
-        "wait --timeout 5",
-        "wait 1 --timeout 5",
-        "compare",
-        "upgrade",
-    ] {
+    for line in ["wait --timeout 5", "wait 1 --timeout 5", "compare"] {
         shell.fails(line, 1, "use the program `quorate`");
     }
-    shell.fails("upgrade finalize", 1, "cannot be finalized by hand");
+    shell.ok("upgrade");
     shell.ok("status");
 }

@@ -4,6 +4,9 @@
 //! of the state machine: it offers only the agreed version to the other members. A proposer of any
 //! release proposes the lowest offer, so no member overrides the option. To *finalize* an upgrade,
 //! any member proposes the agreement regardless of the offers.
+//!
+//! An extension that finalizes many groups at once *allows* a version on each member instead. The
+//! member then offers up to that version, also in a new group, and the usual agreement follows.
 
 use quorate_consensus_api::Time;
 
@@ -17,14 +20,31 @@ use crate::requests::proposals::InternalProposal;
 impl Versions {
     /// Returns whether this node runs a version of the state machine that waits for the operator.
     pub(super) const fn holds_back(&self) -> bool {
-        self.is_manual && !self.is_cluster_new && self.own.machine > self.agreed.machine
+        let is_limited = match self.allowed {
+            Some(allowed) => self.own.machine > allowed,
+            None => self.is_manual && !self.is_cluster_new,
+        };
+        is_limited && self.own.machine > self.agreed.machine
+    }
+
+    /// Lets this node offer the versions of the state machine up to `machine`, and no later version.
+    /// The limit never falls.
+    pub(crate) fn allow(&mut self, machine: Option<u32>) {
+        if self.allowed < machine {
+            self.allowed = machine;
+            self.query_at = Time::ZERO;
+            self.changes += 1;
+        }
     }
 
     /// Returns the highest version that the members may agree on without the operator.
     pub(super) fn offered(&self) -> ClusterVersion {
         if self.holds_back() {
             // A level above the baseline is held back too, because the old program may lack it.
-            self.agreed.highest(ClusterVersion::BASELINE)
+            self.agreed.highest(ClusterVersion {
+                machine: self.allowed.unwrap_or(0),
+                ..ClusterVersion::BASELINE
+            })
         } else {
             self.own
         }

@@ -1,0 +1,276 @@
+//! The version of the service's state machine for the whole cluster.
+//!
+//! Each group agrees on its version in its own log. With `manual_finalize`, a host *allows* its
+//! replicas only the cluster's version, so no group passes that version, and a new group begins at
+//! that version. A finalization is a single entry in the map's log. Each host that applies the entry
+//! allows the new version, so the groups follow without the operator.
+//!
+//! A version on which any group has agreed counts as finalized too, because a map from release
+//! 0.1.3, a map that was recovered, and a map of hosts without `manual_finalize` lack the record.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+use quorate_consensus_api::health::Findings;
+use quorate_consensus_api::{GroupId, Incompatibility, StopCause, Time};
+use quorate_lock::lock;
+use quorate_node::Host;
+use quorate_node::internal::{HostInternals, NodeInternals};
+use serde::{Deserialize, Serialize};
+
+use crate::context::HostContext;
+use crate::erased::ShardHandle;
+use crate::error::Error;
+use crate::map::change::Change;
+use crate::map::placement::Stage;
+use crate::map_replica::HealthCheck;
+use crate::mutation::mutated;
+use crate::replica_manager::Shards;
+use crate::router::Router;
+use crate::rpc::procedure::Procedure;
+
+/// Interval between the checks of a host whose replicas all have the cluster's version, in multiples
+/// of `probe_timeout`.
+const IDLE_TIMEOUTS: u32 = 10;
+
+/// What a host knows about the versions of the service's state machine.
+pub(crate) struct ServiceVersions {
+    /// The host's option `manual_finalize`.
+    is_manual: bool,
+    /// The version that this host runs. On disk, it is unknown until a database is open.
+    program: OnceLock<u32>,
+    limits: Mutex<Limits>,
+}
+
+/// The versions that a host allows.
+#[derive(Default)]
+struct Limits {
+    /// The highest version that is known to be finalized. It never falls.
+    cluster: u32,
+    /// The transfers of pages that this host has begun, by the group that receives them.
+    pins: BTreeMap<GroupId, Pin>,
+}
+
+/// A version that the two groups of a transfer keep until the new group has opened. A database
+/// would not migrate an older page that arrives after its version has risen.
+struct Pin {
+    source: GroupId,
+    version: u32,
+}
+
+impl ServiceVersions {
+    pub(crate) fn new(is_manual: bool, program: Option<u32>) -> Self {
+        Self {
+            is_manual,
+            program: program.map_or_default(OnceLock::from),
+            limits: Mutex::default(),
+        }
+    }
+}
+
+/// Returns the cluster's version, as far as the map and this host's replicas show it.
+pub(crate) fn agreed(context: &HostContext) -> u32 {
+    let mut highest = context.latest.service_version();
+    for replica in context.all_replicas() {
+        let upgrade = replica.upgrade();
+        context.versions.program.get_or_init(|| upgrade.own.machine);
+        highest = highest.max(upgrade.agreed.machine);
+    }
+    let mut limits = lock(&context.versions.limits);
+    limits.cluster = limits.cluster.max(highest);
+    limits.cluster
+}
+
+/// Returns the highest version on which this host's replica of `group` may agree, or `None` if it
+/// needs no finalization.
+pub(crate) fn allowed_in(context: &HostContext, group: GroupId) -> Option<u32> {
+    if !context.versions.is_manual {
+        return None;
+    }
+    let mut limits = lock(&context.versions.limits);
+    limits.cluster = limits.cluster.max(context.latest.service_version());
+    let pins = limits.pins.iter();
+    let pinned = pins.filter(|(to, pin)| [**to, pin.source].contains(&group));
+    let pinned = pinned.map(|(_, pin)| pin.version).min();
+    Some(pinned.unwrap_or(limits.cluster))
+}
+
+/// Returns `version`, or the cluster's version if `version` still waits for its finalization.
+pub(crate) fn of_new_data(context: &HostContext, version: u32) -> u32 {
+    if context.versions.is_manual {
+        version.min(agreed(context))
+    } else {
+        version
+    }
+}
+
+/// Returns the version in which this host, which runs `program`, sends the pages of `source` to the
+/// group `to`. Its replicas of both groups agree on no later version until `to` has opened.
+pub(crate) async fn pin(
+    context: &HostContext,
+    source: GroupId,
+    to: GroupId,
+    program: u32,
+) -> Result<u32, Error> {
+    if of_new_data(context, program) < program {
+        // Before a restart, this host may have allowed a version that its log has not reached again.
+        context.current_map().await?;
+    }
+    let version = of_new_data(context, program);
+    let mut limits = lock(&context.versions.limits);
+    // The cluster's version may have risen before the lock was taken.
+    let version = version.max(limits.cluster).min(program);
+    if mutated("upgrade/transfer-not-pinned") {
+        return Ok(version);
+    }
+    if version < program {
+        limits.pins.entry(to).or_insert(Pin { source, version });
+    }
+    Ok(limits.pins.get(&to).map_or(version, |pin| pin.version))
+}
+
+/// Records this host's version as that of a new cluster, before the cluster has any group. Returns
+/// false if the call must be repeated.
+pub(crate) async fn record_first_version(context: &HostContext) -> Result<bool, Error> {
+    let versions = &context.versions;
+    if !versions.is_manual {
+        return Ok(true);
+    }
+    let is_known = |_: &_| versions.program.get().is_some();
+    context.map_where(Time::MAX, is_known).await?;
+    Ok(match versions.program.get() {
+        Some(&version @ 1..) => context.change(Change::BeginAt(version)).await.is_ok(),
+        _ => true,
+    })
+}
+
+/// Stops `host` if `cause` says that its program is older than an agreed version.
+pub(crate) fn stop_if_outdated(host: &Host<(), ()>, cause: &Incompatibility) {
+    if let Incompatibility::OldStateMachine { .. } = cause {
+        tracing::error!("the host stops: {cause}");
+        host.fail(cause.clone().into());
+    }
+}
+
+/// Lets this host's replicas follow the cluster's version, and stops the host if its program is
+/// older. Also puts the service's versions into the health checks of the map's group.
+pub(crate) fn follow(
+    context: Arc<HostContext>,
+    host: Host<(), ()>,
+    shards: Arc<dyn Shards>,
+) -> impl Future<Output = Result<(), Error>> {
+    let health_check = report_versions(Arc::downgrade(&context));
+    context.map_replica_mut().add_health_check(&health_check);
+    async move {
+        let _health_check = health_check;
+        let versions = &context.versions;
+        // Without `manual_finalize`, the first replica usually tells the version soon enough.
+        let mut needs_program = versions.is_manual;
+        loop {
+            let recorded = context.latest.service_version();
+            let cluster = agreed(&context);
+            if needs_program && versions.program.get().is_none() {
+                match shards.program_version(context.map_replica().erased()).await {
+                    Ok(version) => _ = versions.program.set(version),
+                    Err(failure) => tracing::warn!("a new database cannot be opened: {failure}"),
+                }
+                context.latest.wake();
+            }
+            needs_program = true;
+            if let Some(cause) = incompatibility(&context, recorded) {
+                stop_if_outdated(&host, &cause);
+                return Ok(());
+            }
+            let is_pending = allow_version(&context, cluster);
+            // A host without replicas knows the cluster's version only from the map.
+            if versions.is_manual
+                && cluster > recorded
+                && context.is_synced()
+                && context.latest.can_skip_indexes()
+            {
+                // The next round repeats a change that fails.
+                let _ = context.change(Change::Finalize(cluster)).await;
+            }
+            let interval = if is_pending {
+                context.config.probe_timeout
+            } else {
+                context.config.probe_timeout * IDLE_TIMEOUTS
+            };
+            let has_changed = |_: &_| context.latest.service_version() != recorded;
+            context
+                .map_where(context.after(interval), has_changed)
+                .await?;
+        }
+    }
+}
+
+/// Returns the check that makes a health report show the versions of the service.
+fn report_versions(context: Weak<HostContext>) -> Arc<HealthCheck> {
+    Arc::new(move |findings: &mut Findings| {
+        if let Some(context) = context.upgrade() {
+            let agreed = agreed(&context);
+            let runs = context.versions.program.get().copied();
+            findings.service_versions = Some((runs.unwrap_or(agreed), agreed));
+        }
+    })
+}
+
+/// Returns the reason why this host's program is too old, if it is. `recorded` is the version in
+/// the map.
+fn incompatibility(context: &HostContext, recorded: u32) -> Option<Incompatibility> {
+    let own = *context.versions.program.get()?;
+    if own < recorded {
+        return Some(Incompatibility::OldStateMachine {
+            agreed: recorded,
+            own,
+            recorded_in: "the map".to_owned(),
+        });
+    }
+    let cause_of = |replica: ShardHandle| match replica.status().stopped? {
+        StopCause::Incompatible(cause) => Some(Incompatibility::clone(&cause)),
+        _ => None,
+    };
+    let mut causes = context.all_replicas().into_iter().filter_map(cause_of);
+    causes.find(|cause| matches!(cause, Incompatibility::OldStateMachine { .. }))
+}
+
+/// Raises the limit of each replica that is below the version `cluster`. Returns true if there is
+/// such a replica, or a pin.
+fn allow_version(context: &HostContext, cluster: u32) -> bool {
+    let map = context.latest.get();
+    let mut limits = lock(&context.versions.limits);
+    limits
+        .pins
+        .retain(|to, _| map.stage(*to) == Some(Stage::Opening));
+    let mut is_pending = !limits.pins.is_empty();
+    drop(limits);
+    for replica in replicas_below(context, cluster) {
+        if let Some(version) = allowed_in(context, replica.group()) {
+            replica.allow_version(version);
+            is_pending = true;
+        }
+    }
+    is_pending
+}
+
+/// Returns this host's replicas that have not applied the agreement on `version`.
+fn replicas_below(context: &HostContext, version: u32) -> impl Iterator<Item = ShardHandle> {
+    let replicas = context.all_replicas().into_iter();
+    replicas.filter(move |replica| replica.upgrade().agreed.machine < version)
+}
+
+/// The request for a group whose replica on the host has not reached this version.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct FindGroupBelow(pub(crate) u32);
+
+impl Procedure for FindGroupBelow {
+    const ID: u16 = 45;
+
+    type Output = Option<GroupId>;
+
+    fn serve(self, router: &Router) -> impl Future<Output = Result<Self::Output, Error>> + Send {
+        let replica = replicas_below(&router.context, self.0).next();
+        ready(Ok(replica.map(|replica| replica.group())))
+    }
+}
