@@ -135,7 +135,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     }
 
     /// Sets the replication factor: the number of replicas of each partition. The default is three,
-    /// or the number of hosts if that is lower.
+    /// or the number of hosts if that is lower. A running cluster changes it with
+    /// [`set_copies`](Partitions::set_copies).
     #[must_use]
     pub fn copies(mut self, copies: usize) -> Self {
         self.copies = Some(copies);

@@ -1,4 +1,5 @@
-//! The subcommands of `partitions` that split ranges, move replicas, and add and remove hosts.
+//! The subcommands of `partitions` that split ranges, move replicas, add and remove hosts, and
+//! change the replication factor.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::backup::with_spinner;
-use crate::console::print;
+use crate::console::{confirm, print};
 use crate::failure::Failure;
 use crate::partitions::cluster::Cluster;
 use crate::text::printable;
@@ -89,6 +90,31 @@ pub(super) async fn replace_host(
     )
     .await?;
     cluster.print_done(&format!("Host {new} has replaced host {old}."))
+}
+
+/// Prints the replication factor, after changing it to `count` if that is given.
+pub(super) async fn copies(cluster: &Cluster<'_>, count: Option<usize>) -> Result<(), Failure> {
+    let old = cluster.admin.current_map().await?.copies();
+    let describe = |count| format!("The replication factor is {count}.");
+    let Some(count) = count else {
+        let line = if cluster.options.json {
+            json!({ "copies": old }).to_string()
+        } else {
+            describe(old)
+        };
+        return Ok(print(&format!("{line}\n"))?);
+    };
+    // The hosts refuse 0.
+    let warning = (1..old).contains(&count).then(|| {
+        let tolerated = match (count - 1) / 2 {
+            0 => "stops serving when any of its hosts fails".to_owned(),
+            failures => format!("tolerates the failure of {failures} of its hosts"),
+        };
+        format!("Each partition keeps {count} of its {old} replicas, and then {tolerated}.")
+    });
+    confirm(warning.as_deref(), cluster.options)?;
+    with_spinner("the replicas change", cluster.admin.set_copies(count)).await?;
+    cluster.print_done(&describe(count))
 }
 
 /// Prints the plan, and executes it if `should_run`.

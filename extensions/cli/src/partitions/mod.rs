@@ -74,6 +74,7 @@ async fn execute(
         Action::ReplaceHost { old, new, address } => {
             change::replace_host(&cluster, *old, *new, address).await
         }
+        Action::Copies { count } => change::copies(&cluster, *count).await,
         Action::Plan { run } => change::plan(&cluster, *run).await,
         Action::Wait { timeout } => change::wait(&cluster, *timeout).await,
         Action::Backup {

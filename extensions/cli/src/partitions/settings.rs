@@ -118,6 +118,11 @@ pub(super) enum Action {
         #[arg(value_name = "HOST:PORT", value_parser = address::advertised)]
         address: String,
     },
+    /// Show the replication factor, or change it while the partitions serve
+    Copies {
+        /// The new number of replicas of each partition. A lower number asks for confirmation
+        count: Option<usize>,
+    },
     /// Show the moves that empty the draining hosts and balance the other hosts
     Plan {
         /// Execute the moves, and wait until they are complete

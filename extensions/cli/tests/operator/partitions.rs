@@ -165,6 +165,14 @@ async fn subcommands_split_move_and_replace_a_host() {
         json_error(&endpoint, "partitions remove-host 2", "drain").await,
         (1, false)
     );
+    done("copies 4", "The replication factor is 4.").await;
+    for (count, reason) in [(0, "choose 1 to 4"), (5, "choose 1 to 4"), (3, "add --yes")] {
+        let arguments = format!("partitions copies {count}");
+        assert_eq!(json_error(&endpoint, &arguments, reason).await, (1, false));
+    }
+    let shown = json_output(&endpoint, "partitions copies").await;
+    assert_eq!(shown, json!({ "copies": 4 }));
+    done("copies 3 --yes", "The replication factor is 3.").await;
     done("drain 2", "Host 2 is draining").await;
     done("plan", "Nothing has moved").await;
     done("plan --run", "All moves are complete").await;
@@ -216,6 +224,7 @@ async fn client_without_admin_role_can_only_view() {
         "transfer map 1",
         "add-host 2 127.0.0.1:7002",
         "drain 1",
+        "copies 1",
         "remove-host 1",
         "locks",
     ];

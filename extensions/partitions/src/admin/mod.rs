@@ -146,6 +146,11 @@ impl PartitionsAdmin {
         .await
     }
 
+    /// Changes the replication factor. See [`Partitions::set_copies`].
+    pub async fn set_copies(&self, copies: usize) -> Result<(), Error> {
+        self.call(AdminRequest::SetCopies(copies)).await
+    }
+
     /// Transfers the leadership of a group. See [`Partitions::transfer_leader`].
     pub async fn transfer_leader(
         &self,

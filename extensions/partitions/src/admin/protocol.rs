@@ -73,6 +73,7 @@ pub(crate) enum AdminRequest {
         span: Span,
         migration: Migration,
     },
+    SetCopies(usize),
 }
 
 /// A step of restoring a plain partition. The steps with a span return true if the restore has

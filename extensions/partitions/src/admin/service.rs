@@ -71,6 +71,7 @@ pub(super) async fn execute(
             encode(partitions.transfer_leader(group, to).await)
         }
         AdminRequest::AddHost { host, address } => encode(partitions.add_host(host, address).await),
+        AdminRequest::SetCopies(copies) => encode(partitions.set_copies(copies).await),
         AdminRequest::Drain(host) => encode(partitions.drain(host).await),
         AdminRequest::RemoveHost(host) => encode(partitions.remove_host(host).await),
         AdminRequest::BeginExport { after } => encode(export::begin(router, after.as_ref()).await),

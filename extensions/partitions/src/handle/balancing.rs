@@ -1,10 +1,15 @@
-//! The report of the cluster, rebalancing plans and leadership transfers, from any host.
+//! The report of the cluster, rebalancing plans, the replication factor and leadership transfers,
+//! from any host.
 
 use quorate_consensus_api::{GroupId, NodeId};
+use quorate_retry::RetrySafety;
 
 use crate::error::Error;
 use crate::handle::Partitions;
+use crate::map::Map;
+use crate::map::change::Change;
 use crate::partition::Partition;
+use crate::planner::copies::assign;
 use crate::planner::plan::Plan;
 use crate::planner::procedures::transfer_leader;
 use crate::report::{HostReport, HostState, Report, collect};
@@ -56,6 +61,35 @@ impl<S: Partition> Partitions<S> {
             }
             sleep(&*context.clock, context.config.probe_timeout / 4).await;
         }
+    }
+
+    /// Changes the replication factor of all partitions, while they serve. The map gets
+    /// max(3, `copies`) voters, if there are enough hosts.
+    ///
+    /// New replicas go to the zones with the fewest replicas of their partition, and become voters
+    /// as in a [move](Self::move_replica). A lower factor first removes the replicas that do not
+    /// work, and only once all remaining replicas are voters. The call records the change in the
+    /// map, and waits until no move is in progress. The change completes even if the caller fails,
+    /// and the call can be repeated.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if `copies` is 0 or above the number of hosts that are not draining, or
+    /// if a host runs release 0.1.3. [`Error::Unavailable`] if too few hosts are up. Other errors as
+    /// for [`run`](Self::run).
+    pub async fn set_copies(&self, copies: usize) -> Result<(), Error> {
+        let context = self.context();
+        let router = &self.running.router;
+        // A split or a move that comes first makes the map refuse the hosts.
+        let attempt = |_| async move {
+            self.current_map().await?.check_copies(copies)?;
+            let (map, report) = collect(router, true).await?;
+            let hosts = assign(&map, &report, copies)?;
+            context.change(Change::SetCopies(hosts)).await
+        };
+        router.retry(RetrySafety::Idempotent, attempt).await?;
+        let has_settled = |map: &Map| map.groups().all(|(_, placement)| placement.is_settled());
+        self.wait_until("replicas are still being added or removed", has_settled)
+            .await
     }
 
     /// Transfers the leadership of a group to the voter on the host `to`. The group's writes wait

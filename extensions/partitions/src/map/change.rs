@@ -4,6 +4,8 @@
 //! report therefore names its subject, and has no effect unless the map still waits for exactly
 //! that report.
 
+use std::collections::BTreeMap;
+
 use quorate_consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -78,6 +80,8 @@ pub(crate) enum Change {
     BeginAt(u32),
     /// Raises the service's version. No host can roll back afterwards.
     Finalize(u32),
+    /// Changes the replication factor: gives every group these hosts, or changes nothing.
+    SetCopies(BTreeMap<GroupId, Vec<NodeId>>),
 }
 
 impl Change {
@@ -97,7 +101,7 @@ impl Change {
             | Self::Settled { .. } => 0,
             Self::Recovery(_) | Self::Left { .. } | Self::StartedInZones { .. } => 1,
             Self::Abandoned(_) => 2,
-            Self::BeginAt(_) | Self::Finalize(_) => 3,
+            Self::BeginAt(_) | Self::Finalize(_) | Self::SetCopies(_) => 3,
         }
     }
 }
@@ -122,7 +126,9 @@ impl Map {
             _ if self.partitions.is_empty() => {
                 return Err(Error::unavailable("there is no map yet"));
             }
-            Change::Move(_) | Change::Split { .. } if self.is_recovering() => {
+            Change::Move(_) | Change::Split { .. } | Change::SetCopies(_)
+                if self.is_recovering() =>
+            {
                 return Err(Error::unavailable(
                     "a recovery is in progress; if it was interrupted, run it again",
                 ));
@@ -131,6 +137,7 @@ impl Map {
             Change::Drain(host) => self.drain(host)?,
             Change::RemoveHost(host) => self.remove_host(host)?,
             Change::Move(moves) => self.begin_moves(&moves)?,
+            Change::SetCopies(hosts) => self.set_copies(&hosts)?,
             Change::Split {
                 at,
                 initial_members,

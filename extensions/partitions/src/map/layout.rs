@@ -9,7 +9,7 @@ use crate::span::Span;
 
 /// Minimum number of voters of the map, if there are enough hosts. All partitions depend on the
 /// map.
-const MAP_VOTERS_MIN: usize = 3;
+pub(super) const MAP_VOTERS_MIN: usize = 3;
 
 /// The way in which keys are assigned to partitions.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

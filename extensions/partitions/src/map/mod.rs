@@ -1,6 +1,7 @@
 //! [`Map`]: the keys and hosts of each group. It is the state of group 0.
 
 pub(crate) mod change;
+mod copies;
 pub(crate) mod layout;
 pub(crate) mod machine;
 pub(crate) mod placement;
@@ -222,7 +223,7 @@ impl Map {
     }
 
     /// Returns the hosts that are not draining.
-    fn active_hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(crate) fn active_hosts(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.hosts().filter(|host| !self.is_draining(*host))
     }
 }

@@ -113,14 +113,21 @@ impl Placement {
 
     /// Replaces the host `from` by the host `to`. An earlier move may still be in progress.
     pub(super) fn replace(&mut self, from: NodeId, to: NodeId, epoch: u64) {
-        let swap = |hosts: &mut Vec<NodeId>, out: NodeId, instead: NodeId| {
-            hosts.retain(|host| *host != out);
-            hosts.push(instead);
-            hosts.sort_unstable();
-        };
-        swap(&mut self.hosts, from, to);
-        swap(&mut self.joining, from, to);
-        swap(&mut self.leaving, to, from);
+        let hosts = self.hosts.iter().copied().filter(|host| *host != from);
+        self.set_hosts(&hosts.chain([to]).collect::<Vec<_>>(), epoch);
+    }
+
+    /// Makes `hosts` the target voters: the new hosts join, and the former hosts leave. An earlier
+    /// move may still be in progress.
+    pub(super) fn set_hosts(&mut self, hosts: &[NodeId], epoch: u64) {
+        let mut hosts = hosts.to_vec();
+        hosts.sort_unstable();
+        let mut leaving: Vec<NodeId> = self.replicas().filter(|it| !hosts.contains(it)).collect();
+        leaving.sort_unstable();
+        let joining = hosts.iter().copied().filter(|it| !self.is_settled_on(*it));
+        self.joining = joining.collect();
+        self.leaving = leaving;
+        self.hosts = hosts;
         self.epoch = epoch;
     }
 

@@ -170,15 +170,6 @@ impl Map {
         Ok(self.advance(MAP_GROUP, Stage::Recovering, Stage::Serving))
     }
 
-    /// Returns the replication factor.
-    fn copies(&self) -> usize {
-        let partitions = self.groups().filter(|(group, _)| *group != MAP_GROUP);
-        partitions
-            .map(|(_, placement)| placement.hosts().len())
-            .max()
-            .unwrap_or(1)
-    }
-
     /// Returns `count` hosts: the `preferred` hosts that live, then other `live` hosts in rotation,
     /// then lost hosts. A lost host is a placeholder that keeps the replication factor in the map:
     /// draining it gives the group another replica.

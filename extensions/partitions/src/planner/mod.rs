@@ -13,6 +13,7 @@
 //! 7. The sum of the squares of the hosts' leader counts.
 
 mod cluster;
+pub(crate) mod copies;
 mod decision;
 pub(crate) mod driver;
 mod history;

@@ -114,7 +114,7 @@ impl<'a> Draft<'a> {
         for (host, group) in replicas {
             if !self.may_drain(group, host) {
                 self.decisions.wait(Wait::DrainBlocked { group, host });
-            } else if let Some(target) = self.best_target(group, host) {
+            } else if let Some(target) = self.best_target(group, Some(host)) {
                 self.try_move(Move {
                     group,
                     from: host,
@@ -154,6 +154,43 @@ impl<'a> Draft<'a> {
         let tolerance =
             self.hosts.iter().map(bytes).sum::<u128>() / targets as u128 * TOLERANCE_PERCENT / 100;
         while self.balance_once(tolerance) {}
+    }
+
+    /// Adds or removes replicas until `group` has `count` replicas, or no host can take another.
+    pub(super) fn resize(&mut self, group: GroupId, count: usize) {
+        let weight = self.weight(group);
+        while self.hosts_of(group).len() < count
+            && let Some(Target { host, load, .. }) = self.best_target(group, None)
+        {
+            self.hosts.entry(group).or_default().push(host);
+            self.set_load(host, load + weight);
+        }
+        while self.hosts_of(group).len() > count
+            && let Some(host) = self.least_needed(group)
+        {
+            self.hosts
+                .entry(group)
+                .or_default()
+                .retain(|it| *it != host);
+            self.set_load(host, self.load(host) - weight);
+        }
+    }
+
+    /// Returns the host whose replica of `group` is removed first: a replica that does not work,
+    /// then a draining host, then a host in the fullest zone, then the host with the highest load.
+    fn least_needed(&self, group: GroupId) -> Option<NodeId> {
+        let cluster = self.cluster;
+        let replicas = cluster.group(group).map_or(&[][..], |it| &it.replicas);
+        self.hosts_of(group).iter().copied().max_by_key(|&host| {
+            let mut working = replicas.iter().filter(|it| it.is_working_voter());
+            (
+                cluster.state(host) == HostState::Unreachable,
+                !working.any(|replica| replica.host == host),
+                cluster.map.is_draining(host),
+                self.neighbors(group, Some(host), cluster.zone(host)),
+                self.load(host),
+            )
+        })
     }
 
     /// Examines each replica once. The host with the highest load goes first, and offers its
@@ -198,12 +235,12 @@ impl<'a> Draft<'a> {
     /// Returns the host to which the replica of `group` should move from `from`. The move must keep
     /// the spread over zones, and leave its target more than `tolerance` below the load of `from`.
     fn balancing_target(&self, group: GroupId, from: NodeId, tolerance: u128) -> Option<NodeId> {
-        let target = self.best_target(group, from)?;
+        let target = self.best_target(group, Some(from))?;
         if !self.may_optimize(group) {
             return None;
         }
         let mut keeps_spread =
-            target.neighbors <= self.neighbors(group, from, self.cluster.zone(from));
+            target.neighbors <= self.neighbors(group, Some(from), self.cluster.zone(from));
         keeps_spread |= mutated("planner/zones-ignored");
         let mut is_gain = target.load + self.weight(group) + tolerance < self.load(from);
         if mutated("planner/replicas-exchanged") {
@@ -215,14 +252,14 @@ impl<'a> Draft<'a> {
     /// Returns the move that lowers the number of the group's replicas in a zone the most, if any
     /// move does.
     fn spreading_move(&self, group: GroupId) -> Option<Move> {
-        let neighbors = |host: NodeId| self.neighbors(group, host, self.cluster.zone(host));
+        let neighbors = |host: NodeId| self.neighbors(group, Some(host), self.cluster.zone(host));
         let from = self
             .hosts_of(group)
             .iter()
             .copied()
             .max_by_key(|host| (neighbors(*host), self.load(*host)))?;
         let target = self
-            .best_target(group, from)
+            .best_target(group, Some(from))
             .filter(|target| target.neighbors < neighbors(from))?;
         self.may_optimize(group).then_some(Move {
             group,
@@ -231,9 +268,9 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Returns the best host for the replica that `from` has: in a zone with the fewest other
-    /// replicas, and with the lowest load.
-    fn best_target(&self, group: GroupId, from: NodeId) -> Option<Target> {
+    /// Returns the best host for the replica that `from` has, or for a further replica: in a zone
+    /// with the fewest other replicas, and with the lowest load.
+    fn best_target(&self, group: GroupId, from: Option<NodeId>) -> Option<Target> {
         let best_in_zone = |zone: Option<&str>, hosts: &BTreeSet<(u128, NodeId)>| {
             let &(load, host) = hosts
                 .iter()
@@ -251,11 +288,11 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the number of the group's replicas in `zone`, without the replica on `except`.
-    fn neighbors(&self, group: GroupId, except: NodeId, zone: Option<&str>) -> usize {
+    fn neighbors(&self, group: GroupId, except: Option<NodeId>, zone: Option<&str>) -> usize {
         let others = self
             .hosts_of(group)
             .iter()
-            .filter(|host| zone.is_some() && **host != except);
+            .filter(|host| zone.is_some() && Some(**host) != except);
         others
             .filter(|host| self.cluster.zone(**host) == zone)
             .count()

@@ -156,9 +156,10 @@ pub(super) async fn reconcile(
             steps.retain(|other| *other != step);
             match change(&map, group, replica, &members, step).await {
                 // A host that cannot be added, for example because of its address, must not block
-                // other changes.
+                // other changes. Neither must a voter whose removal would cost the quorum, because
+                // the next voter to remove may be the one that is down.
                 Err(Error::Refused { .. })
-                    if matches!(step, MemberStep::Add(_)) && !steps.is_empty() => {}
+                    if !matches!(step, MemberStep::Promote(_)) && !steps.is_empty() => {}
                 outcome => break outcome?,
             }
         }

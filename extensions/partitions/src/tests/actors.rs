@@ -266,8 +266,8 @@ impl Actor {
         }
     }
 
-    /// Makes random splits, moves and host changes. Every host runs an operator, and none waits for
-    /// completion, so changes overlap.
+    /// Makes random splits, moves, and changes of hosts and of the replication factor. Every host
+    /// runs an operator, and none waits for completion, so changes overlap.
     pub(crate) async fn run_operator(self, hosts: u64) {
         let mut random = self.process.random("operator");
         let partitions = &self.partitions;
@@ -290,6 +290,10 @@ impl Actor {
                     (3..7, Some(from)) => partitions.move_replica(group, from, host).await,
                     (7, _) => partitions.drain(host).await,
                     (8, _) => partitions.run(&partitions.plan().await?).await,
+                    // Fewer replicas would not survive a lost log.
+                    (9, _) if host.0 % 2 == 1 => {
+                        partitions.set_copies(3 + usize::from(key.0[0] % 3)).await
+                    }
                     _ => partitions.add_host(host, "").await,
                 }
             };

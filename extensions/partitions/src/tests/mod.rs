@@ -8,6 +8,7 @@ mod actors;
 mod backups;
 mod balancing;
 mod bugs;
+mod copies;
 mod disasters;
 mod hosts;
 mod indexes;
