@@ -123,6 +123,7 @@ pub use report::{
     GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole,
     Report, SplitReport,
 };
+pub use scan::Scan;
 pub use span::{Span, stable_hash};
 pub use statistics::PlannerReport;
 

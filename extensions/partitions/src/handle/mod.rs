@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use futures::future::{BoxFuture, Shared, join_all};
+use futures::{FutureExt, Stream};
 use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use quorate_consensus_api::{Clock, NodeId, Time};
 use quorate_lock::lock;
@@ -26,7 +27,7 @@ use crate::map::Map;
 use crate::partition::Partition;
 use crate::routed::{Command, Query};
 use crate::router::{Router, Sender, group_by_partition};
-use crate::scan::scan;
+use crate::scan::{Scan, scan};
 use crate::shard::request::{command_bytes, query_bytes};
 use crate::span::Span;
 
@@ -192,24 +193,24 @@ impl<S: Partition> Partitions<S> {
         self.route_query(query, Some(span), false, Time::MAX).await
     }
 
-    /// Queries the partitions that overlap `range` sequentially, and returns their results in that
-    /// order. `query` receives each partition's part of the range, or each slot with hash
-    /// partitions. Concurrent splits neither skip nor repeat a key.
+    /// Returns a stream with the result of each partition that overlaps `range`, in the order of the
+    /// keys. A partition is queried only when the caller reads its result. Await the [`Scan`] itself
+    /// for all results.
+    ///
+    /// `query` receives each partition's part of the range, or each slot with hash partitions.
+    /// Concurrent splits neither skip nor repeat a key.
     ///
     /// Each result is linearizable, but the results together are not a consistent snapshot.
-    ///
-    /// # Errors
-    /// As for [`query`](Self::query).
-    pub async fn scan(
+    pub fn scan(
         &self,
         range: KeyRange,
         mut query: impl FnMut(&Span) -> S::Query,
-    ) -> Result<Vec<S::Answer>, Error> {
-        let query_in = |span| {
+    ) -> Scan<impl Stream<Item = Result<S::Answer, Error>>> {
+        let query_in = move |span| {
             let query = query(&span);
             async move { self.query_in(&span, query).await }
         };
-        scan(range, || self.known_map(), query_in).await
+        scan(range, move || self.known_map(), query_in)
     }
 
     /// Groups items by the partitions of their keys, in the order of each group's first item. The

@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::Stream;
 use quorate_client::{ClientCredentials, Permission};
 use quorate_consensus_api::{Clock, GroupId, NodeId, Payload, Time};
 use tokio::runtime::Handle;
@@ -22,7 +23,7 @@ use crate::remote::dispatcher::{Dispatcher, decode};
 use crate::remote::protocol::Operation;
 use crate::remote::sequences::Sequences;
 use crate::router::group_by_partition;
-use crate::scan::scan;
+use crate::scan::{Scan, scan};
 use crate::shard::once::OnceOutcome;
 use crate::shard::request::encode_with_header;
 use crate::span::Span;
@@ -239,21 +240,18 @@ impl<S: Partition> RemotePartitions<S> {
             .await
     }
 
-    /// Queries the partitions that overlap `range` sequentially, like
+    /// Returns a stream with the result of each partition that overlaps `range`, like
     /// [`Partitions::scan`](crate::Partitions::scan).
-    ///
-    /// # Errors
-    /// As for [`query`](Self::query).
-    pub async fn scan(
+    pub fn scan(
         &self,
         range: KeyRange,
         mut query: impl FnMut(&Span) -> S::Query,
-    ) -> Result<Vec<S::Answer>, Error> {
-        let query_in = |span| {
+    ) -> Scan<impl Stream<Item = Result<S::Answer, Error>>> {
+        let query_in = move |span| {
             let query = query(&span);
             async move { self.query_in(&span, query).await }
         };
-        scan(range, || ready(Ok(self.map())), query_in).await
+        scan(range, move || ready(Ok(self.map())), query_in)
     }
 
     /// Groups items by the partitions of their keys, like

@@ -24,6 +24,7 @@ mod remote_simulation;
 mod reports;
 mod restarts;
 mod retries;
+mod scans;
 mod scripted;
 mod slow_replicas;
 mod sockets;
