@@ -95,6 +95,7 @@ pub(crate) enum AdminRequest {
     },
     /// Returns the export of a complete upload, or `None` until a host has converted it.
     ConvertUpload(Upload),
+    SetCopies(usize),
 }
 
 /// A step of restoring a plain partition. The steps with a span return true if the restore has
