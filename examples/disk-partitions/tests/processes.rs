@@ -70,13 +70,15 @@ fn texts_run_as_single_group_and_as_partitions() {
     start(&mut members, group, "group");
     run(&members, group, APPEND);
     assert!(run(&members, group, GET).contains(r#"["+"]"#));
+    run(&members, group, "backup texts.backup");
     members.terminate(1);
 
     let refusal = output_of(&mut serve(&members, hosts, "group")).unwrap_err();
     assert!(refusal.contains("partitions restore"), "{refusal}");
 
     start(&mut members, hosts, "hosts");
-    run(&members, hosts, APPEND);
+    run(&members, hosts, "wait");
+    run(&members, hosts, "partitions restore texts.backup");
     run(&members, hosts, "partitions split p");
     run(&members, hosts, APPEND);
     start(&mut members, hosts, "hosts");

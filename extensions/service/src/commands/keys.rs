@@ -39,6 +39,11 @@ impl Keys {
         IdempotencyKey::new(key)
     }
 
+    /// Returns the key of the next command, whose text is `json`, with each of its fingerprints.
+    pub(super) fn take_for(&mut self, json: &str) -> Result<[IdempotencyKey; 2], Error> {
+        Ok(with_fingerprints(self.take()?, json.as_bytes()))
+    }
+
     /// Applies the next `command`, whose text is `json`.
     pub(super) async fn execute<S: Queryable>(
         &mut self,
@@ -46,7 +51,7 @@ impl Keys {
         command: &S::Command,
         json: &str,
     ) -> Result<KeyedResponse<S::Response>, KeyedError> {
-        let [by_value, by_bytes] = with_fingerprints(self.take()?, json.as_bytes());
+        let [by_value, by_bytes] = self.take_for(json)?;
         match client.execute_with_key(&by_value, command).await {
             Err(KeyedError::KeyReused) => client.execute_with_key(&by_bytes, command).await,
             ended => ended,

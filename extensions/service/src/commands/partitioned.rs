@@ -12,7 +12,10 @@ use tokio::runtime::Runtime;
 use super::client_flags::ClientFlags;
 use super::exit::{Code, Exit};
 use super::output::Output;
-use super::requests::{CallFlags, DO_NOT_REPEAT, QueryFlags, encode_response, for_each_command};
+use super::requests::{
+    CallFlags, DO_NOT_REPEAT, KEY_WAS_USED, QueryFlags, REPEAT_WITH_KEY, encode_response,
+    for_each_command, note_replay,
+};
 use super::setup::flags;
 use super::{json, request_commands, run_on_runtime};
 use crate::read_level;
@@ -118,21 +121,27 @@ pub(crate) fn run_untyped(
 }
 
 fn call<S: Servable + Partition>(runtime: &Runtime, matches: &ArgMatches) -> Result<(), Exit> {
-    let flags: CallFlags = flags(matches)?;
-    if flags.idempotency_key.is_some() {
-        let refusal = Explanation::new("partitions have no idempotency keys");
-        return Err(Exit::new(
-            Code::Invalid,
-            refusal.with_remedy("leave out --idempotency-key"),
-        ));
-    }
+    let mut flags: CallFlags = flags(matches)?;
     let client = connect::<S>(runtime, matches, flags.timeout)?;
     for_each_command(flags.command.as_deref(), &mut |text| {
-        let (command, _) = json::parse_with_json("command", text)?;
-        let response = runtime.block_on(client.propose(command));
-        Ok(encode_response(
-            &response.map_err(|error| of_command(&error))?,
-        ))
+        let (command, json) = json::parse_with_json("command", text)?;
+        let Some(keys) = &mut flags.idempotency_key else {
+            let response = runtime.block_on(client.propose(command));
+            return Ok(encode_response(
+                &response.map_err(|it| of_command(&it, false))?,
+            ));
+        };
+        let [by_value, by_bytes] = keys.take_for(&json).map_err(|error| error.explain())?;
+        let mut keyed = runtime.block_on(client.propose_with_key(&by_value, command));
+        if matches!(keyed, Err(Error::KeyReused)) {
+            let (command, _) = json::parse_with_json("command", text)?;
+            keyed = runtime.block_on(client.propose_with_key(&by_bytes, command));
+        }
+        let keyed = keyed.map_err(|error| of_command(&error, true))?;
+        Ok(encode_response(&note_replay(
+            keyed.response,
+            keyed.is_replayed,
+        )))
     })
 }
 
@@ -162,13 +171,12 @@ fn connect<S: Partition>(
 }
 
 /// Returns the failure of a command, with a remedy that never applies the command twice.
-fn of_command(error: &Error) -> Exit {
-    if error.may_have_happened() {
-        Exit::new(
-            Code::OutcomeUnknown,
-            error.explain().with_remedy(DO_NOT_REPEAT),
-        )
-    } else {
-        Exit::new(Code::Failed, error.explain())
-    }
+fn of_command(error: &Error, has_key: bool) -> Exit {
+    let (code, remedy) = match error {
+        Error::KeyReused => (Code::Failed, KEY_WAS_USED),
+        _ if !error.may_have_happened() => return error.explain().into(),
+        _ if has_key => (Code::OutcomeUnknown, REPEAT_WITH_KEY),
+        _ => (Code::OutcomeUnknown, DO_NOT_REPEAT),
+    };
+    Exit::new(code, error.explain().with_remedy(remedy))
 }

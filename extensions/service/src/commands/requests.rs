@@ -29,6 +29,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The remedy for the unknown outcome of a call without an idempotency key.
 pub(super) const DO_NOT_REPEAT: &str = "do not send this command again, because it may still take effect, even after a query; give future calls an --idempotency-key, which makes retries safe";
+/// The remedy for the unknown outcome of a call with an idempotency key.
+pub(super) const REPEAT_WITH_KEY: &str = "repeat the call with the same --idempotency-key and the same input, within 1 hour of the first call";
+/// The remedy for a key that another command has used.
+pub(super) const KEY_WAS_USED: &str = "a command with this key was applied; for a retry, give the input of the first call, and use a new key only for new commands";
 
 #[derive(Args)]
 pub(super) struct CallFlags {
@@ -187,7 +191,7 @@ pub(super) fn encode_response<R: SerdePayload + Debug>(response: &R) -> String {
 }
 
 /// Returns `response`, and says so if it belongs to an earlier attempt.
-fn note_replay<R>(response: R, is_replayed: bool) -> R {
+pub(super) fn note_replay<R>(response: R, is_replayed: bool) -> R {
     if is_replayed {
         let note = "note: an earlier attempt with this key has applied the command";
         print_error(program_name(), &Explanation::new(note));
@@ -200,8 +204,7 @@ fn of_command(error: &KeyedError, has_key: bool, why_no_leader: Option<String>) 
     let error = match error {
         KeyedError::Request(error) => error,
         KeyedError::KeyReused => {
-            let remedy = "a command with this key was applied; for a retry, give the input of the first call, and use a new key only for new commands";
-            return Exit::new(Code::Failed, error.explain().with_remedy(remedy));
+            return Exit::new(Code::Failed, error.explain().with_remedy(KEY_WAS_USED));
         }
         _ => return Exit::new(Code::Failed, error.explain()),
     };
@@ -212,7 +215,7 @@ fn of_command(error: &KeyedError, has_key: bool, why_no_leader: Option<String>) 
     let remedy = if error.was_applied() {
         "do not send this command again"
     } else if has_key {
-        "repeat the call with the same --idempotency-key and the same input, within 1 hour of the first call"
+        REPEAT_WITH_KEY
     } else {
         DO_NOT_REPEAT
     };

@@ -8,15 +8,20 @@ use axum::http::StatusCode;
 use axum::routing::{MethodRouter, any};
 use bytes::Bytes;
 use quorate::ReadLevel;
-use quorate::runtime::IdempotencyKey;
+use quorate::machine::SerdePayload;
+use quorate::runtime::{IdempotencyKey, KeyedError};
 use quorate_net::internal::ResponseBudget;
 use quorate_partitions::{Error, Partition, Partitions};
 use quorate_program::Explain;
 use quorate_transactions::Error as TableError;
 
 use super::error::GatewayError;
-use super::requests::{self, Applied, DO_NOT_REPEAT, Failed, Target, answer_line};
+use super::json;
+use super::requests::{
+    self, Applied, DO_NOT_REPEAT, Failed, KEY_WAS_USED, REPEAT_WITH_KEY, Target, answer_line,
+};
 use super::routes::{CHANGES, COMMANDS, QUERIES};
+use crate::json_text::with_fingerprints;
 use crate::read_level;
 use crate::servable::Servable;
 
@@ -53,23 +58,24 @@ impl<S: Servable + Partition> Target for Partitions<S> {
     async fn command(
         &self,
         key: Option<IdempotencyKey>,
-        _: Bytes,
+        body: Bytes,
         command: S::Command,
     ) -> Result<Applied<S::Response>, Failed> {
-        if key.is_some() {
-            let error = GatewayError::invalid("partitions have no idempotency keys");
-            return Err(Err(error.with_remedy("leave out the header")).into());
-        }
-        match self.propose(command).await {
-            Ok(response) => Ok(Applied {
+        let has_key = key.is_some();
+        let proposed = match key {
+            Some(key) => propose_with_key(self, key, &body, command).await,
+            None => self
+                .propose(command)
+                .await
+                .map(|response| (response, false)),
+        };
+        match proposed {
+            Ok((response, replayed)) => Ok(Applied {
                 response,
                 index: None,
-                replayed: false,
+                replayed,
             }),
-            Err(error) if error.may_have_happened() => {
-                Err(Err(GatewayError::from(error).with_remedy(DO_NOT_REPEAT)).into())
-            }
-            Err(error) => Err(Err(error.into()).into()),
+            Err(error) => Err(Err(command_failure(error, has_key)).into()),
         }
     }
 
@@ -87,17 +93,55 @@ impl<S: Servable + Partition> Target for Partitions<S> {
     }
 }
 
+/// Returns the response to `command`, and whether it belongs to an earlier attempt.
+async fn propose_with_key<S: Servable + Partition>(
+    partitions: &Partitions<S>,
+    key: IdempotencyKey,
+    body: &[u8],
+    command: S::Command,
+) -> Result<(S::Response, bool), Error> {
+    // The keys in the backup of a single group may have either fingerprint.
+    let [by_value, by_bytes] = with_fingerprints(key, body);
+    let mut keyed = partitions.propose_with_key(&by_value, command).await;
+    if matches!(keyed, Err(Error::KeyReused))
+        && let Ok(command) = json::parse(body, "command").map(S::Command::from_serde)
+    {
+        keyed = partitions.propose_with_key(&by_bytes, command).await;
+    }
+    keyed.map(|keyed| (keyed.response, keyed.is_replayed))
+}
+
+/// Returns the response to a command that has ended with `error`.
+fn command_failure(error: Error, has_key: bool) -> GatewayError {
+    match error {
+        Error::KeyReused => GatewayError::from(error).with_remedy(KEY_WAS_USED),
+        _ if !error.may_have_happened() => error.into(),
+        _ if has_key => describe(&error)
+            .with_possible_keyed_effect()
+            .with_remedy(REPEAT_WITH_KEY),
+        _ => GatewayError::from(error).with_remedy(DO_NOT_REPEAT),
+    }
+}
+
+/// Converts `error`, without its possible effect.
+fn describe(error: &Error) -> GatewayError {
+    let (status, code) = match error {
+        _ if error.may_have_happened() => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
+        Error::Apart => (StatusCode::CONFLICT, "keys_apart"),
+        Error::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+        Error::Stopped => (StatusCode::SERVICE_UNAVAILABLE, "stopped"),
+        Error::KeyReused => return KeyedError::KeyReused.into(),
+        Error::TooManyKeys => return KeyedError::TooManyKeys.into(),
+        _ => (StatusCode::CONFLICT, "refused"),
+    };
+    GatewayError::explained(status, code, error.explain())
+}
+
+/// An unknown outcome gets the status 424, because the error does not say whether its command had
+/// an idempotency key.
 impl From<Error> for GatewayError {
     fn from(error: Error) -> Self {
-        let (status, code) = match error {
-            _ if error.may_have_happened() => (StatusCode::GATEWAY_TIMEOUT, "outcome_unknown"),
-            Error::Apart => (StatusCode::CONFLICT, "keys_apart"),
-            Error::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
-            Error::Stopped => (StatusCode::SERVICE_UNAVAILABLE, "stopped"),
-            _ => (StatusCode::CONFLICT, "refused"),
-        };
-        let converted = Self::explained(status, code, error.explain());
-        with_effect_if(error.may_have_happened(), converted)
+        with_effect_if(error.may_have_happened(), describe(&error))
     }
 }
 
@@ -141,10 +185,22 @@ mod tests {
             (Error::Stopped, 503, false),
             (Error::Refused { reason: reason() }, 409, false),
             (Error::Apart, 409, false),
+            (Error::KeyReused, 422, false),
+            (Error::TooManyKeys, 429, false),
         ] {
             let converted = GatewayError::from(error.clone());
             let found = (converted.status.as_u16(), converted.may_have_happened);
             assert_eq!(found, (status, may_have_happened), "{error:?}");
+        }
+    }
+
+    #[test]
+    fn unknown_outcome_invites_retry_only_with_key() {
+        for (has_key, status) in [(true, 504), (false, 424)] {
+            let reason = String::new();
+            let failure = command_failure(Error::OutcomeUnknown { reason }, has_key);
+            assert!(failure.may_have_happened);
+            assert_eq!(failure.status.as_u16(), status);
         }
     }
 }

@@ -27,6 +27,12 @@ use crate::{Servable, read_level};
 /// The remedy for the unknown outcome of a command without an idempotency key.
 pub(super) const DO_NOT_REPEAT: &str = "do not send the command again, because it may still take effect, even after a read; give each command an Idempotency-Key, which makes retries safe";
 
+/// The remedy for the unknown outcome of a command with an idempotency key.
+pub(super) const REPEAT_WITH_KEY: &str =
+    "send the request again with the same Idempotency-Key, to any member";
+/// The remedy for a key that another command has used.
+pub(super) const KEY_WAS_USED: &str = "a command with this key was applied; for a retry, send the body of the first attempt, and use a new key only for a new command";
+
 /// The node or the partitions that execute the requests of both routes.
 pub(super) trait Target: Send + Sync + 'static {
     type State: Servable;
@@ -255,18 +261,12 @@ pub(super) fn command_failure(error: KeyedError, has_key: bool) -> Result<Respon
             None,
             &error.into(),
         )),
-        KeyedError::Request(error) if error.may_have_happened() => {
-            Err(if has_key {
-                GatewayError::from(KeyedError::Request(error)).with_remedy(
-                    "send the request again with the same Idempotency-Key, to any member",
-                )
-            } else {
-                GatewayError::from(error).with_remedy(DO_NOT_REPEAT)
-            })
-        }
-        KeyedError::KeyReused => Err(GatewayError::from(error).with_remedy(
-            "a command with this key was applied; for a retry, send the body of the first attempt, and use a new key only for a new command",
-        )),
+        KeyedError::Request(error) if error.may_have_happened() => Err(if has_key {
+            GatewayError::from(KeyedError::Request(error)).with_remedy(REPEAT_WITH_KEY)
+        } else {
+            GatewayError::from(error).with_remedy(DO_NOT_REPEAT)
+        }),
+        KeyedError::KeyReused => Err(GatewayError::from(error).with_remedy(KEY_WAS_USED)),
         error => Err(error.into()),
     }
 }

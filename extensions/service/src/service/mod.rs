@@ -48,7 +48,6 @@ use crate::member::exposure::CLIENTS_REMEDY;
 use crate::members::Members;
 use crate::servable::Servable;
 use crate::settings;
-use crate::shape::Shape;
 use crate::state::State;
 use crate::state_source::{StateSource, add_service_flags};
 
@@ -141,7 +140,7 @@ impl<S: Servable> Service<S> {
 impl<S: StateMachine, N> Service<S, NoFlags, N> {
     fn new(name: &str, topology: impl Topology<N> + 'static) -> Self {
         let mut configs = Configs::default();
-        configs.node.manual_finalize = topology.shape() == Shape::Group;
+        configs.node.manual_finalize = true;
         let root = Command::new(name.to_owned())
             .about("A replicated service")
             .version(concat!("with quorate ", env!("CARGO_PKG_VERSION")));

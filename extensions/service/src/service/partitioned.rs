@@ -1,5 +1,6 @@
 //! The constructors of a [`Service`] whose members are hosts with partitions.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -8,13 +9,14 @@ use axum::Router;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate::config::ClientListenerConfig;
 use quorate::disk::{DiskError, OnDisk};
+use quorate::outbox::Delivery;
 use quorate_net::internal::ResponseBudget;
-use quorate_partitions::{DiskPartition, Partition, Partitions};
+use quorate_partitions::{DiskPartition, Partition, PartitionedOutbox, Partitions};
 use quorate_program::Explanation;
 use quorate_transactions::{Table, Tablet};
 
 use super::topology::Topology;
-use super::{NoFlags, Service};
+use super::{Context, NoFlags, Service};
 use crate::member::MemberSetup;
 use crate::member::backend::Start;
 use crate::partitioned::{
@@ -81,6 +83,30 @@ where
             InDatabases(Arc::new(move |directory| open(directory, &flags)))
         };
         Self::new(name, Hosts(StateSource::with_flags(true, state)))
+    }
+}
+
+impl<S: Partition, F: Args + Clone + Send + 'static> Service<S, F, Partitions<S>> {
+    /// Passes the events of all partitions to `deliver`, at least once and for each key in order, as
+    /// [`Partitions::deliver_outbox`] does. A failed delivery is retried.
+    pub fn outbox<T, E>(
+        self,
+        deliver: impl Fn(F, Delivery<S::Event>) -> T + Clone + Send + 'static,
+    ) -> Self
+    where
+        S: PartitionedOutbox<S::Command>,
+        T: Future<Output = Result<(), E>> + Send,
+        E: Display + Send,
+    {
+        self.task("outbox", move |Context { node, flags, .. }| {
+            let deliver = deliver.clone();
+            async move {
+                let deliver = move |delivery| deliver(flags.clone(), delivery);
+                // The call ends only with the partitions, whose own failure has the cause.
+                node.deliver_outbox(deliver).await;
+                Ok(())
+            }
+        })
     }
 }
 

@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 use self::shop::{SLOW, Shop};
 
 const COMMAND: &str = "POST /v1/commands";
+const KEY: &str = "Idempotency-Key: first\r\n";
+const PEAR: &str = r#"{"Add":["pear"]}"#;
 const QUERY: &str = "POST /v1/queries";
 
 #[track_caller]
@@ -51,8 +53,23 @@ fn hosts_route_by_key_and_are_ready_once_caught_up() {
     let anonymous = http::send(&gateway, QUERY, "", r#""pear""#).unwrap();
     assert_eq!(http::status_and_body(&anonymous).0, 401);
 
+    let internal = shop.send(1, COMMAND, "", r#"{"Delivered":9}"#);
+    assert_eq!(error_of(internal), json!([403, "internal_command", false]));
+
+    assert_eq!(
+        shop.send(1, COMMAND, KEY, PEAR),
+        (200, json!({ "response": 4 }))
+    );
     shop.print("partitions split p");
-    assert_eq!(shop.print(r#"call {"Add":["pear"]}"#), "4");
+    let replayed = json!({ "response": 4, "replayed": true });
+    assert_eq!(shop.send(2, COMMAND, KEY, PEAR), (200, replayed));
+    assert_eq!(
+        shop.print(&format!("call {PEAR} --idempotency-key first")),
+        "4"
+    );
+    let reused = shop.send(3, COMMAND, KEY, r#"{"Add":["pear","pear"]}"#);
+    assert_eq!(error_of(reused), json!([422, "key_reused", false]));
+    shop.wait_for_events(7);
     assert_eq!(shop.print("query apple"), "3");
     shop.print("wait");
 
@@ -90,10 +107,14 @@ fn unknown_outcome_on_partitions_invites_no_retry() {
 }
 
 #[test]
-fn same_state_machine_runs_as_group_and_as_hosts_in_own_directories() {
+fn state_machine_of_group_moves_to_hosts_only_by_restore() {
     let mut shop = Shop::new("group", 1);
     shop.start(1, "");
-    assert_eq!(shop.print(r#"call {"Add":["apple","pear"]}"#), "1");
+    assert_eq!(
+        shop.print(&format!("call {PEAR} --idempotency-key first")),
+        "1"
+    );
+    shop.print("backup stock.backup");
     shop.members.terminate(1);
 
     shop.program = "hosts";
@@ -109,7 +130,11 @@ fn same_state_machine_runs_as_group_and_as_hosts_in_own_directories() {
     shop.program = "hosts";
     shop.start(1, "--data hosts");
     shop.wait_until_ready(1);
-    assert_eq!(shop.print(r#"call {"Add":["apple","pear"]}"#), "1");
+    shop.print("partitions restore stock.backup");
+    let replayed = json!({ "response": 1, "replayed": true });
+    assert_eq!(shop.send(1, COMMAND, KEY, PEAR), (200, replayed));
+    shop.wait_for_events(1);
+    assert_eq!(shop.print(&format!("call {PEAR}")), "2");
     shop.members.terminate(1);
     shop.program = "group";
     let refused = run_to_end(&mut shop.serve(1, "--data hosts"));
@@ -119,7 +144,7 @@ fn same_state_machine_runs_as_group_and_as_hosts_in_own_directories() {
     fs::remove_file(shop.members.path("hosts/PARTITIONS")).unwrap();
     shop.program = "hosts";
     shop.start(1, "--data hosts");
-    assert_eq!(shop.print("query pear"), "1");
+    assert_eq!(shop.print("query pear"), "2");
 }
 
 #[test]

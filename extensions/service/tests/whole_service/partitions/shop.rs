@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{self, Command, ExitCode, Output};
 use std::time::Duration;
-use std::{env, thread};
+use std::{env, fs, io, thread};
 
+use quorate::disk::DiskError;
+use quorate::outbox::{Delivery, Outbox, OutboxQueue};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
-use quorate_partitions::Partition;
-use quorate_service::Service;
+use quorate_partitions::{Partition, PartitionedOutbox};
+use quorate_service::{NoFlags, Service};
 use quorate_tests::http;
 use quorate_tests::process::run_to_end;
 use quorate_tests::process_cluster::ProcessCluster;
@@ -26,12 +28,15 @@ pub(super) const SLOW: &str = "slow";
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Stock {
     counts: BTreeMap<String, u64>,
+    /// Each item that was added, with its new number.
+    outbox: OutboxQueue<(String, u64)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Change {
     /// Adds 1 to each item. The response is the new number of the last item.
     Add(Vec<String>),
+    Delivered(u64),
 }
 
 impl StateMachine for Stock {
@@ -39,15 +44,22 @@ impl StateMachine for Stock {
     type Response = u64;
 
     fn apply(&mut self, _: ApplyContext, change: Change) -> u64 {
-        let Change::Add(items) = change;
+        let items = match change {
+            Change::Add(items) => items,
+            Change::Delivered(sequence) => {
+                self.outbox.remove_upto(sequence);
+                return 0;
+            }
+        };
         let mut last = 0;
         for item in items {
             while item == SLOW && !Path::new(SLOW).exists() {
                 thread::sleep(Duration::from_millis(20));
             }
-            let count = self.counts.entry(item).or_default();
+            let count = self.counts.entry(item.clone()).or_default();
             *count += 1;
             last = *count;
+            self.outbox.push((item, last));
         }
         last
     }
@@ -66,8 +78,10 @@ impl Queryable for Stock {
 
 impl Partition for Stock {
     fn keys(change: &Change) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
-        let Change::Add(items) = change;
-        items
+        match change {
+            Change::Add(items) => &items[..],
+            Change::Delivered(_) => &[],
+        }
     }
 
     fn query_keys(item: &String) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
@@ -78,8 +92,33 @@ impl Partition for Stock {
         let upper = self.counts.extract_if(.., |item, _| item.as_bytes() >= at);
         Self {
             counts: upper.collect(),
+            outbox: self.outbox.clone(),
         }
     }
+}
+
+impl Outbox<Change> for Stock {
+    type Event = (String, u64);
+
+    fn pending(&self, count_max: usize) -> Result<Vec<(u64, Self::Event)>, DiskError> {
+        Ok(self.outbox.pending(count_max))
+    }
+
+    fn acknowledge(sequence: u64) -> Change {
+        Change::Delivered(sequence)
+    }
+}
+
+impl PartitionedOutbox<Change> for Stock {
+    fn event_key((item, _): &(String, u64)) -> impl AsRef<[u8]> {
+        item
+    }
+}
+
+/// Creates a file such as `events/pear-1`. Fails until a test has created that directory.
+async fn deliver(_: NoFlags, delivery: Delivery<(String, u64)>) -> io::Result<()> {
+    let (item, count) = delivery.event;
+    tokio::fs::write(format!("events/{item}-{count}"), "").await
 }
 
 /// The `main` of the child. Its first word is `group` or `hosts`.
@@ -88,8 +127,12 @@ fn child_process_runs_its_command() {
     let Ok(words) = env::var(WORDS) else { return };
     let words: Vec<_> = words.split_whitespace().collect();
     let code = match words[0] {
-        "group" => Service::in_memory("shop", Stock::default).run_with(&words),
-        _ => Service::partitioned_in_memory("shop", Stock::default).run_with(&words),
+        "group" => Service::in_memory("shop", Stock::default)
+            .outbox(deliver)
+            .run_with(&words),
+        _ => Service::partitioned_in_memory("shop", Stock::default)
+            .outbox(deliver)
+            .run_with(&words),
     };
     process::exit(
         (0..=u8::MAX)
@@ -145,6 +188,15 @@ impl Shop {
 
     pub(super) fn wait_until_ready(&self, id: u64) {
         eventually_blocking("readiness", || self.page(id, "/ready").0 == 200);
+    }
+
+    /// Lets the deliveries succeed, and waits until `count` different events have arrived.
+    pub(super) fn wait_for_events(&self, count: usize) {
+        let directory = self.members.path("events");
+        fs::create_dir(&directory).unwrap();
+        eventually_blocking("the events", || {
+            fs::read_dir(&directory).unwrap().count() == count
+        });
     }
 
     pub(super) fn page(&self, id: u64, path: &str) -> (u16, String) {
