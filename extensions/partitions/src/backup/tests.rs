@@ -183,10 +183,7 @@ fn newer_version_and_other_file_name_their_cause() {
             supported: 1
         })
     ));
-    assert!(matches!(
-        read(b"QRMBACK\n"),
-        Err(BackupError::CutOff { bytes: 8 })
-    ));
+    assert!(matches!(read(b"QRMBACK\n"), Err(BackupError::OfGroup)));
     assert!(matches!(read(b"# a text"), Err(BackupError::NotABackup)));
 }
 

@@ -82,7 +82,7 @@ pub(super) fn slow_deliverer<S: Storage>() -> Violations {
     cluster.world.sim.run_for(2 * SECOND);
     assert_eq!(cluster.outside.get().hold_value, None, "a delivery is held");
     cluster.split("i");
-    cluster.write("m");
+    cluster.write("ma");
     cluster.world.sim.run_for(SECOND);
     cluster.outside.get().is_holding = false;
     let violations = cluster.finish();

@@ -91,7 +91,7 @@ fn slips<S: Storage>() -> [(&'static str, Slip<S>); 12] {
             let right = &it.files.right;
             it.expect_refusal(&right[..right.len() - 1], "cut off");
             it.expect_refusal(&right[..right.len() / 2], "cut off");
-            it.expect_refusal(b"QRMBACK\n and so on", "`quorate restore`");
+            it.expect_refusal(b"QRMBACK\n and so on", "cut off");
             it.expect_refusal(b"# no backup", "not a backup");
             it.restore();
         }),
