@@ -26,6 +26,5 @@ pages! {
     requests "requests",
     security "security",
     #[cfg(feature = "json")] state_machine "state-machine",
-    testing_a_service "testing-a-service",
     upgrading "upgrading",
 }

@@ -8,13 +8,13 @@ use quorate_consensus_api::{Payload, PayloadError};
 const ATTEMPTS: usize = 32;
 
 /// Returns the encoding of `value`.
-pub(crate) fn encode(value: &impl Payload) -> Result<Bytes, PayloadError> {
+pub fn encode(value: &impl Payload) -> Result<Bytes, PayloadError> {
     let mut bytes = BytesMut::new();
     value.encode(&mut bytes).map(|()| bytes.freeze())
 }
 
 /// Returns whether `one` and `other` encode the same value of type `T`.
-pub(crate) fn is_same_payload<T: Payload>(one: &Bytes, other: &Bytes) -> bool {
+pub fn is_same_payload<T: Payload>(one: &Bytes, other: &Bytes) -> bool {
     is_same(one, other, || {
         T::decode(one.clone()).and_then(|value| encode(&value)).ok()
     })
@@ -24,11 +24,7 @@ pub(crate) fn is_same_payload<T: Payload>(one: &Bytes, other: &Bytes) -> bool {
 /// and encodes the value of `one`.
 ///
 /// The order of the bytes is ignored only if the same value gets different encodings.
-pub(crate) fn is_same(
-    one: &Bytes,
-    other: &Bytes,
-    encode_again: impl Fn() -> Option<Bytes>,
-) -> bool {
+pub fn is_same(one: &Bytes, other: &Bytes, encode_again: impl Fn() -> Option<Bytes>) -> bool {
     let sorted = |bytes: &Bytes| {
         let mut bytes = bytes.to_vec();
         bytes.sort_unstable();

@@ -1,7 +1,8 @@
 //! Test tools for quorate, and for programs that are built on it.
 //!
 //! * [`service`]: one call that runs your state machine or your database on a simulated cluster
-//!   with faults. Start here to test a service.
+//!   with faults. Start here to test a service. `quorate-partitions-testkit` does the same for
+//!   partitions.
 //! * [`simulator`]: a deterministic simulation of one cluster of real replicas, in one thread and
 //!   in virtual time, with faults of the network, the disks and the clocks. A seed determines the
 //!   whole run. A [`Workload`](simulator::Workload) runs your own state machine in it.
@@ -58,6 +59,8 @@ mod encodings;
 pub mod groups;
 pub mod hosts;
 pub mod incarnations;
+#[doc(hidden)]
+pub mod internal;
 mod kernel;
 pub mod linearizability;
 mod model;

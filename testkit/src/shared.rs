@@ -7,14 +7,16 @@ use quorate_lock::lock;
 /// A value that the simulator shares with the tasks of its processes. All tasks run in one thread,
 /// but they must be `Send`.
 #[derive(Default, Debug)]
-pub(crate) struct Shared<T>(Arc<Mutex<T>>);
+pub struct Shared<T>(Arc<Mutex<T>>);
 
 impl<T> Shared<T> {
-    pub(crate) fn new(value: T) -> Self {
+    /// Wraps `value`.
+    pub fn new(value: T) -> Self {
         Self(Arc::new(Mutex::new(value)))
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+    /// Locks the value, also after a panic.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
         lock(&self.0)
     }
 }

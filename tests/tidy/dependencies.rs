@@ -97,6 +97,16 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &["quorate-storage-file", "quorate-testkit"],
     ),
     (
+        "quorate-partitions-testkit",
+        &[
+            "quorate-consensus-api",
+            "quorate-node",
+            "quorate-partitions",
+            "quorate-testkit",
+        ],
+        &[],
+    ),
+    (
         "quorate-transactions",
         &[
             "quorate-client",

@@ -310,7 +310,7 @@ fn is_missing_or_empty(directory: &Path) -> bool {
 }
 
 /// Runs a transaction in `database`.
-pub(super) fn commit<D: DiskStateMachine>(
+pub fn commit<D: DiskStateMachine>(
     database: &D,
     version: u32,
     transaction: Transaction<'_, OnDisk<D>>,

@@ -56,13 +56,14 @@
 //! The suites need no runtime. They poll with a waker, and time out after [10
 //! seconds](waiting::TIMEOUT). A backend that does not wake its caller therefore fails too.
 
+pub(crate) mod broken;
 mod crashes;
 pub mod disk_state_machine;
 mod driven_log;
 pub mod engine;
 pub mod log_reader;
 pub mod log_storage;
-mod script;
+pub(crate) mod script;
 pub mod snapshot_storage;
 pub mod state_machine;
 pub mod transport;
@@ -70,60 +71,15 @@ mod trio;
 pub mod waiting;
 mod workload;
 
-use std::fmt;
 use std::path::Path;
 
 use quorate_consensus_api::{Engine, LogStorage, StateMachine, Transport};
 use quorate_node::{DiskError, DiskStateMachine};
 
 pub use crate::model::Model;
+pub use broken::Broken;
+use broken::{panic_on_violation, require};
 pub use crashes::{crashes, crashing_log_storage};
-
-/// A violation of a trait's guarantee.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Broken {
-    /// The trait, and the number and name of the guarantee.
-    pub promise: &'static str,
-    /// A description of the observed behaviour.
-    pub what: String,
-}
-
-impl Broken {
-    pub(crate) fn new(promise: &'static str, what: impl Into<String>) -> Self {
-        Self {
-            promise,
-            what: what.into(),
-        }
-    }
-}
-
-impl fmt::Display for Broken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.promise, self.what)
-    }
-}
-
-impl std::error::Error for Broken {}
-
-/// Returns a violation of `promise` unless `holds`.
-pub(crate) fn require(
-    holds: bool,
-    promise: &'static str,
-    what: impl FnOnce() -> String,
-) -> Result<(), Broken> {
-    if holds {
-        Ok(())
-    } else {
-        Err(Broken::new(promise, what()))
-    }
-}
-
-/// Panics with a one-line message if `result` is a violation.
-fn panic_on_violation(result: Result<(), Broken>) {
-    if let Err(broken) = result {
-        panic!("{broken}");
-    }
-}
 
 /// Checks all guarantees of a durable log. `fresh` creates a new, empty location, and returns a
 /// function that opens the log there. That function is called again each time after the log was

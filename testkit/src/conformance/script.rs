@@ -38,7 +38,7 @@ type IsSameFn<'a, S> = dyn Fn(&Applier<S>, &Applier<S>) -> Result<bool, Failure>
 
 /// Runs code of the state machine, and converts its failure or its panic to a violation of
 /// `promise`.
-pub(super) fn attempt<T>(
+pub fn attempt<T>(
     promise: &'static str,
     what: impl Display,
     work: impl FnOnce() -> Result<T, Failure>,

@@ -1,10 +1,11 @@
-//! [`Drive`]: the disk of a simulated member. It holds the log in memory, and the database in a
+//! [`Drive`]: the disk of a simulated member. It holds the logs in memory, and the databases in a
 //! temporary directory.
 //!
-//! A crash loses a random suffix of the log's queued batches. It also replaces the database's files
+//! A crash loses a random suffix of the queued batches. It also replaces each database's files
 //! with an image, so that the destructor of the database has no effect. A killed process leaves the
 //! current image. A power loss leaves any image since the last flush.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ const IMAGE_ONE_IN: u64 = 8;
 
 /// A shared handle to the disk of a member.
 #[derive(Clone)]
-pub(super) struct Drive(Shared<State>);
+pub struct Drive(Shared<State>);
 
 /// The contents and the power state of a `Drive`.
 struct State {
@@ -40,8 +41,15 @@ struct State {
     store: Option<StoreId>,
     writes: Writes,
     directory: TempDir,
-    /// The image of the last flush, and at most one later image. Empty for a state in memory.
-    images: Vec<Arc<DatabaseImage>>,
+    /// The databases, by the directory of their `OnDisk`. Empty for a state in memory.
+    databases: BTreeMap<PathBuf, Images>,
+}
+
+/// The states in which a crash may leave a database.
+#[derive(Default)]
+struct Images {
+    /// The image of the last flush, and at most one later image.
+    kept: Vec<Arc<DatabaseImage>>,
     /// The image that the next start finds.
     left_by_crash: Option<io::Result<Arc<DatabaseImage>>>,
 }
@@ -49,30 +57,40 @@ struct State {
 /// The log writes of the running process.
 #[derive(Default)]
 struct Writes {
-    log: Option<MemoryLog>,
-    queued: Vec<(WriteSeq, Batch)>,
+    logs: BTreeMap<GroupId, OpenLog>,
+    queued: Vec<(GroupId, WriteSeq, Batch)>,
+    storage_waker: Option<Waker>,
+}
+
+/// A log that the running process writes.
+struct OpenLog {
+    log: MemoryLog,
     /// The last durable write, until it is reported.
     durable: Option<WriteSeq>,
-    storage_waker: Option<Waker>,
-    log_waker: Option<Waker>,
+    waker: Option<Waker>,
 }
 
 impl Writes {
     /// Makes the first `count` queued batches durable, and drops the other batches.
     fn write(&mut self, count: usize) -> Result<(), StorageError> {
-        for (seq, batch) in self.queued.drain(..).take(count) {
-            self.log
-                .as_mut()
-                .ok_or(StorageError::Poisoned)?
-                .submit(seq, batch)?;
-            self.durable = Some(seq);
+        for (group, seq, batch) in self.queued.drain(..).take(count) {
+            let open = self.logs.get_mut(&group).ok_or(StorageError::Poisoned)?;
+            open.log.submit(seq, batch)?;
+            open.durable = Some(seq);
         }
         Ok(())
+    }
+
+    /// Closes the log of `group`, and drops its queued batches.
+    fn close(&mut self, group: GroupId) {
+        self.logs.remove(&group);
+        self.queued.retain(|(queued, ..)| *queued != group);
     }
 }
 
 impl Drive {
-    pub(super) fn new(rng: Random) -> io::Result<Self> {
+    /// Creates an empty disk, whose losses `rng` draws.
+    pub fn new(rng: Random) -> io::Result<Self> {
         Ok(Self(Shared::new(State {
             rng,
             operations_left: None,
@@ -82,13 +100,12 @@ impl Drive {
             store: None,
             writes: Writes::default(),
             directory: tempfile::tempdir()?,
-            images: Vec::new(),
-            left_by_crash: None,
+            databases: BTreeMap::new(),
         })))
     }
 
-    /// Returns the directory for a state on disk.
-    pub(super) fn directory(&self) -> PathBuf {
+    /// Returns the directory for the states on disk.
+    pub fn directory(&self) -> PathBuf {
         self.0.lock().directory.path().to_owned()
     }
 
@@ -102,9 +119,9 @@ impl Drive {
     /// Writes the image of the last flush into `directory`.
     pub(super) fn copy_flushed_database(&self, directory: &Path) -> io::Result<()> {
         let state = self.0.lock();
-        state
-            .images
-            .first()
+        let images = state.databases.get(state.directory.path());
+        images
+            .and_then(|images| images.kept.first())
             .map_or(Ok(()), |image| image.write_to(directory))
     }
 
@@ -125,40 +142,43 @@ impl Drive {
         }
     }
 
-    /// Replaces the database's files with the files that the last crash has left.
-    pub(super) fn recover_database(&self) -> io::Result<()> {
-        let state = &mut *self.0.lock();
-        state
-            .left_by_crash
-            .take()
-            .map_or(Ok(()), |image| image?.write_to(state.directory.path()))
+    /// Replaces the files of each database with the files that the last crash has left.
+    pub fn recover_databases(&self) -> io::Result<()> {
+        for (root, images) in &mut self.0.lock().databases {
+            if let Some(image) = images.left_by_crash.take() {
+                image?.write_to(root)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Records that a database was opened. A new database is durable.
+    /// Records that the only database was opened. A new database is durable.
     pub(super) fn database_opened(&self) -> io::Result<()> {
-        let is_new = self.0.lock().images.is_empty();
+        let is_new = self.0.lock().databases.is_empty();
         if is_new {
-            self.database_flushed()
+            self.database_flushed(&self.directory())
         } else {
             Ok(())
         }
     }
 
-    /// Records that the database's current files are durable.
-    pub(super) fn database_flushed(&self) -> io::Result<()> {
-        let state = &mut *self.0.lock();
-        state.images = vec![Arc::new(DatabaseImage::of(state.directory.path())?)];
+    /// Records that the current files of the database of the `OnDisk` in `root` are durable.
+    pub fn database_flushed(&self, root: &Path) -> io::Result<()> {
+        let image = Arc::new(DatabaseImage::of(root)?);
+        let databases = &mut self.0.lock().databases;
+        databases.entry(root.to_owned()).or_default().kept = vec![image];
         Ok(())
     }
 
-    /// Records a commit, which a power loss may or may not keep.
+    /// Records a commit of the only database, which a power loss may or may not keep.
     pub(super) fn database_committed(&self) -> io::Result<()> {
         let state = &mut *self.0.lock();
-        if state.rng.one_in(IMAGE_ONE_IN) {
-            state.images.truncate(1);
-            state
-                .images
-                .push(Arc::new(DatabaseImage::of(state.directory.path())?));
+        let root = state.directory.path();
+        if state.rng.one_in(IMAGE_ONE_IN)
+            && let Some(images) = state.databases.get_mut(root)
+        {
+            images.kept.truncate(1);
+            images.kept.push(Arc::new(DatabaseImage::of(root)?));
         }
         Ok(())
     }
@@ -183,13 +203,15 @@ impl Disk for Drive {
     fn crash(&mut self) {
         self.kill();
         let state = &mut *self.0.lock();
-        let Some(Ok(current)) = &state.left_by_crash else {
-            return;
-        };
-        let drawn = state.rng.below(state.images.len() as u64 + 1) as usize;
-        let image = state.images.get(drawn).unwrap_or(current).clone();
-        state.images = vec![image.clone()];
-        state.left_by_crash = Some(Ok(image));
+        for images in state.databases.values_mut() {
+            let Some(Ok(current)) = &images.left_by_crash else {
+                continue;
+            };
+            let drawn = state.rng.below(images.kept.len() as u64 + 1) as usize;
+            let image = images.kept.get(drawn).unwrap_or(current).clone();
+            images.kept = vec![image.clone()];
+            images.left_by_crash = Some(Ok(image));
+        }
     }
 
     fn kill(&mut self) {
@@ -205,8 +227,10 @@ impl Disk for Drive {
         // The wakers hold tasks, and the tasks hold this drive.
         state.writes = Writes::default();
         state.is_off = true;
-        if !state.images.is_empty() {
-            state.left_by_crash = Some(DatabaseImage::of(state.directory.path()).map(Arc::new));
+        // A host removes the directory of a replica that has moved away.
+        state.databases.retain(|root, _| root.exists());
+        for (root, images) in &mut state.databases {
+            images.left_by_crash = Some(DatabaseImage::of(root).map(Arc::new));
         }
     }
 
@@ -240,15 +264,24 @@ impl GroupStorage for Drive {
 
     fn log(&mut self, group: GroupId) -> Result<DriveLog, StorageError> {
         let state = &mut *self.0.lock();
-        state.writes.log = Some(state.logs.log(group)?);
+        let open = OpenLog {
+            log: state.logs.log(group)?,
+            durable: None,
+            waker: None,
+        };
+        state.writes.close(group);
+        state.writes.logs.insert(group, open);
         Ok(DriveLog {
+            group,
             durable: state.logs.log(group)?,
             drive: self.clone(),
         })
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        self.0.lock().logs.remove(group)
+        let state = &mut *self.0.lock();
+        state.writes.close(group);
+        state.logs.remove(group)
     }
 
     fn poll_work(
@@ -262,13 +295,18 @@ impl GroupStorage for Drive {
         }
         self.begin_operation().map_err(|_| StorageError::Poisoned)?;
         let writes = &mut self.0.lock().writes;
-        writes.log_waker.take().into_iter().for_each(Waker::wake);
-        writes.write(usize::MAX)
+        writes.write(usize::MAX)?;
+        let written = writes.logs.values_mut().filter(|it| it.durable.is_some());
+        written
+            .filter_map(|it| it.waker.take())
+            .for_each(Waker::wake);
+        Ok(())
     }
 }
 
-/// The log of the only group on a [`Drive`].
-pub(super) struct DriveLog {
+/// The log of a group on a [`Drive`].
+pub struct DriveLog {
+    group: GroupId,
     durable: MemoryLog,
     drive: Drive,
 }
@@ -282,7 +320,9 @@ impl LogStorage for DriveLog {
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         let writes = &mut self.drive.0.lock().writes;
-        writes.queued.push((seq, batch));
+        if writes.logs.contains_key(&self.group) {
+            writes.queued.push((self.group, seq, batch));
+        }
         writes
             .storage_waker
             .take()
@@ -293,9 +333,11 @@ impl LogStorage for DriveLog {
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let writes = &mut self.drive.0.lock().writes;
-        writes.log_waker = Some(cx.waker().clone());
-        writes
-            .durable
+        let Some(open) = writes.logs.get_mut(&self.group) else {
+            return Poll::Pending;
+        };
+        open.waker = Some(cx.waker().clone());
+        open.durable
             .take()
             .map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
     }

@@ -34,7 +34,7 @@ impl<V: PartialEq + Debug + Send + 'static> Observation for V {
 
 /// The proposer of a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Source {
+pub enum Source {
     /// A client. The number identifies the request, and its retries.
     Request(u64),
     /// A timer that is due at this log time.
@@ -43,6 +43,8 @@ pub(super) enum Source {
     Outbox,
     /// `StateMachine::members_changed`.
     Members,
+    /// A split, which inserts a page or deletes a range.
+    Split,
 }
 
 /// A replica whose records are compared.
@@ -166,7 +168,7 @@ impl History {
             }
             Source::Timer(_) => self.record_timer(position, applied.source),
             Source::Members => self.count("member lists applied"),
-            Source::Outbox => {}
+            Source::Outbox | Source::Split => {}
         }
         if applied.version > 0 {
             self.count("commands at a version above 0");

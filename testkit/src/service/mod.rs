@@ -66,31 +66,32 @@
 //! `docs/testing-a-service.md` describes the limits of these tests.
 
 mod clients;
-mod drive;
-mod history;
-mod kinds;
+pub(crate) mod drive;
+pub(crate) mod history;
+pub(crate) mod kinds;
 mod member;
 mod outbox;
-mod probe;
+pub(crate) mod outcome;
+pub(crate) mod probe;
 mod restores;
 mod run;
-mod seen;
+pub(crate) mod seen;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
-use std::io::{self, Write};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread;
 
 use quorate_consensus_api::{Engine, NodeId, Outbox, SerdePayload, StateMachine};
 use quorate_node::{DiskError, DiskStateMachine, NodeConfig, OnDisk};
 
 use self::history::Observation;
 pub use self::kinds::KindCounts;
-use self::kinds::{Classifier, Kinds};
+use self::kinds::Kinds;
 use self::outbox::OutboxAccess;
+use self::outcome::simulate_seeds;
+pub use self::outcome::{Failed, Report};
 pub use self::seen::Seen;
 use crate::Random;
 
@@ -181,10 +182,7 @@ impl<S: StateMachine> Service<S> {
             open,
             command,
             observe: Arc::new(move |state| Box::new(observe(state))),
-            kinds: Kinds {
-                command: Classifier::by_schema::<S::Command>(),
-                response: Classifier::by_schema::<S::Response>(),
-            },
+            kinds: Kinds::by_schema::<S::Command, S::Response>(),
             configure: Arc::new(|_, config| config),
             outbox: None,
             checks_restores: false,
@@ -200,10 +198,7 @@ impl<S: StateMachine> Service<S> {
         S::Command: SerdePayload,
         S::Response: SerdePayload,
     {
-        self.program.kinds = Kinds {
-            command: Classifier::by_serde::<S::Command>(),
-            response: Classifier::by_serde::<S::Response>(),
-        };
+        self.program.kinds = Kinds::by_serde::<S::Command, S::Response>();
         self
     }
 
@@ -288,10 +283,7 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
         command: fn(&S::Command) -> &'static str,
         response: fn(&S::Response) -> &'static str,
     ) -> Self {
-        self.program.kinds = Kinds {
-            command: Classifier::by_function(move |value| Some(command(value).to_owned())),
-            response: Classifier::by_function(move |value| Some(response(value).to_owned())),
-        };
+        self.program.kinds = Kinds::by_functions(command, response);
         self
     }
 
@@ -332,20 +324,9 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
     /// At the first seed that fails, with the seed and the cause.
     #[track_caller]
     pub fn simulate<E: Engine>(&self, seeds: Range<u64>) -> BTreeMap<&'static str, u64> {
-        let mut counts = BTreeMap::new();
-        let mut kinds = self.program.kinds.count(std::iter::empty());
-        for seed in seeds.clone() {
-            let report = match self.run_seed::<E>(seed, E::Options::default()) {
-                Ok(report) => report,
-                Err(failed) => panic!("{failed}"),
-            };
-            for (what, count) in report.counts {
-                *counts.entry(what).or_default() += count;
-            }
-            kinds.add(report.kinds);
-        }
-        print_kinds(&kinds, seeds, E::NAME.0);
-        counts
+        simulate_seeds(&self.program.kinds, seeds, E::NAME.0, &|seed| {
+            self.run_seed::<E>(seed, E::Options::default())
+        })
     }
 
     /// Runs one seed on the engine `E` with `options`.
@@ -357,16 +338,6 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
     }
 }
 
-/// Prints the table of `kinds` under the name of the running test, which is the thread's name.
-fn print_kinds(kinds: &KindCounts, seeds: Range<u64>, engine: &str) {
-    let thread = thread::current();
-    let test = thread.name().unwrap_or("simulation");
-    let table = format!("\n{test}: commands and responses in seeds {seeds:?} on {engine}\n{kinds}");
-    // `cargo test` would hide the output of `eprint!` in a test that passes. A closed stderr must
-    // not fail the test.
-    let _ = io::stderr().write_all(table.as_bytes());
-}
-
 impl<S: StateMachine, Earlier: StateMachine> Debug for Service<S, Earlier> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Service")
@@ -374,43 +345,3 @@ impl<S: StateMachine, Earlier: StateMachine> Debug for Service<S, Earlier> {
             .finish_non_exhaustive()
     }
 }
-
-/// Statistics of a run in which all checks passed.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Report {
-    /// See [`Simulation::digest`](crate::hosts::Simulation::digest).
-    pub digest: u64,
-    /// The number of events of each kind, such as `"commands applied"` or `"snapshots restored"`.
-    /// The [kinds](Self::kinds) have keys such as `"command Complete"`, `"response Err(NotFound)"`
-    /// and `"Complete -> Err(NotFound)"`. An event that never occurred has no key.
-    pub counts: BTreeMap<&'static str, u64>,
-    /// The applied commands and their responses by kind, for printing.
-    pub kinds: KindCounts,
-}
-
-/// The failure of a run.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Failed {
-    /// The seed, which repeats the run.
-    pub seed: u64,
-    /// The name of the engine.
-    pub engine: &'static str,
-    /// The failed check, or the message of a panic.
-    pub cause: String,
-    /// The last faults and restarts before the failure, one in each line.
-    pub journal: String,
-}
-
-impl fmt::Display for Failed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "seed {} fails on {}: {}\n{}",
-            self.seed, self.engine, self.cause, self.journal
-        )
-    }
-}
-
-impl std::error::Error for Failed {}

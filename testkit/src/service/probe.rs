@@ -25,9 +25,11 @@ use crate::encodings::encode;
 use crate::shared::Shared;
 
 /// A command with its source, by which the checks tell equal commands apart.
-pub(super) struct Tagged<C> {
-    pub(super) source: Source,
-    pub(super) command: C,
+pub struct Tagged<C> {
+    /// The proposer of the command.
+    pub source: Source,
+    /// The user's command.
+    pub command: C,
 }
 
 impl<C: Payload> Payload for Tagged<C> {
@@ -37,6 +39,7 @@ impl<C: Payload> Payload for Tagged<C> {
             Source::Timer(due) => (1, due.0),
             Source::Outbox => (2, 0),
             Source::Members => (3, 0),
+            Source::Split => (4, 0),
         };
         out.put_u8(kind);
         out.put_u64_le(number);
@@ -78,6 +81,7 @@ fn take_source(bytes: &mut Bytes) -> Result<Source, PayloadError> {
         (Ok(1), Ok(due)) => Ok(Source::Timer(LogTime(due))),
         (Ok(2), Ok(_)) => Ok(Source::Outbox),
         (Ok(3), Ok(_)) => Ok(Source::Members),
+        (Ok(4), Ok(_)) => Ok(Source::Split),
         _ => Err(PayloadError("the command has no source".to_owned())),
     }
 }
@@ -153,7 +157,7 @@ impl<S: StateMachine> Probe<S> {
     /// Starts the program's state machine on the files that the last crash has left.
     pub(super) fn open(recorder: Arc<Recorder<S>>) -> Result<Self, Failure> {
         let drive = &recorder.drive;
-        drive.recover_database()?;
+        drive.recover_databases()?;
         let machine = (recorder.program.open)(&drive.directory())
             .map_err(|error| Failure::with_sources(&*error))?;
         if machine.database().is_some() {
@@ -207,7 +211,7 @@ impl<S: StateMachine> Probe<S> {
 }
 
 /// Tags a timer's command with the log time at which it is due.
-fn tag_timer<C>((due, command): (LogTime, C)) -> (LogTime, Tagged<C>) {
+pub fn tag_timer<C>((due, command): (LogTime, C)) -> (LogTime, Tagged<C>) {
     (
         due,
         Tagged {
@@ -388,7 +392,8 @@ impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
     fn flush(&self, applied: Index) -> Result<(), Failure> {
         self.recorder.drive.begin_operation()?;
         self.database.flush(applied)?;
-        Ok(self.recorder.drive.database_flushed()?)
+        let drive = &self.recorder.drive;
+        Ok(drive.database_flushed(&drive.directory())?)
     }
 
     fn next_timer(&self) -> Result<Option<(LogTime, Tagged<S::Command>)>, Failure> {
@@ -405,7 +410,8 @@ impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
         self.recorder.drive.begin_operation()?;
         self.database.replace(index, version, from, records)?;
         self.recorder.history.lock().count("snapshots restored");
-        Ok(self.recorder.drive.database_flushed()?)
+        let drive = &self.recorder.drive;
+        Ok(drive.database_flushed(&drive.directory())?)
     }
 
     fn export(&self) -> Result<ExportFn, Failure> {

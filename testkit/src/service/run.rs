@@ -19,6 +19,7 @@ use super::drive::Drive;
 use super::history::{Applied, History, Replica};
 use super::kinds::Kinds;
 use super::member::{Member, NEW_MEMBER, World};
+use super::outcome::{conclude, failed_start};
 use super::probe::{Probe, Recorder};
 use super::restores::Restorer;
 use super::{Failed, Program, Report, Service};
@@ -33,8 +34,6 @@ const FAULT_SECONDS: u64 = 24;
 /// Timeout of the recovery after the faults.
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Number of journal lines in a failure.
-const JOURNAL_LINES_MAX: usize = 25;
 
 /// The parts of a run that all processes share.
 #[derive(Clone)]
@@ -98,24 +97,18 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         restore,
         kinds,
     } = service;
-    let failed = |cause, journal| Failed {
-        seed,
-        engine,
-        cause,
-        journal,
-    };
     let mut rng = Random::new(seed).stream("service", 0);
     let mut setup = Setup::new(seed, INITIAL_MEMBERS + u64::from(can_add_members));
     setup.fault_duration_max = Duration::from_secs(rng.choose([2, 6]));
     setup.disk_delay = Duration::from_micros(100)..=Duration::from_millis(rng.choose([2, 20]));
-    let no_directory = |error| {
-        failed(
-            format!("cannot create a temporary directory: {error}"),
-            String::new(),
-        )
-    };
     let cluster =
-        Cluster::drawn(&mut rng, setup.nodes, start_earlier.is_some()).map_err(no_directory)?;
+        Cluster::drawn(&mut rng, setup.nodes, start_earlier.is_some()).map_err(|error| {
+            failed_start(
+                seed,
+                engine,
+                format!("cannot create a temporary directory: {error}"),
+            )
+        })?;
     let shared = cluster.clone();
     let program = move |boot: Boot<Drive>| {
         let node = boot.process.id();
@@ -156,33 +149,10 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
         run.check();
     });
     let history = run.cluster.history.lock();
-    match (result, history.findings.violations().first()) {
-        (Ok(digest), _) => Ok(report(digest, &history, kinds)),
-        // The message of the simulator's own failures includes the journal.
-        (Err(panic), None) => Err(failed(panic, String::new())),
-        // A task may have panicked between the violation and the next check.
-        (Err(_), Some(((), cause))) => {
-            let journal = run.simulation.journal();
-            let skipped = journal.lines().count().saturating_sub(JOURNAL_LINES_MAX);
-            Err(failed(
-                cause.clone(),
-                journal.split_inclusive('\n').skip(skipped).collect(),
-            ))
-        }
-    }
-}
-
-/// Returns the statistics of a run that has passed.
-fn report(digest: u64, history: &History, kinds: &Kinds) -> Report {
     let applied = history.commands.values();
     let kinds = kinds.count(applied.map(|it| (&it.command, &it.response)));
-    let mut counts = history.findings.counts().clone();
-    kinds.add_to(&mut counts);
-    Report {
-        digest,
-        counts,
-        kinds,
-    }
+    let journal = run.simulation.journal();
+    conclude((seed, engine), result, &history.findings, &journal, kinds)
 }
 
 impl Cluster {

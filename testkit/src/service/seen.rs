@@ -24,11 +24,11 @@ struct Exchange {
 
 /// The latest acknowledged requests of all clients, newest first.
 #[derive(Clone, Default)]
-pub(super) struct Exchanges(VecDeque<Exchange>);
+pub struct Exchanges(VecDeque<Exchange>);
 
 impl Exchanges {
     /// Adds a request, unless another attempt of the request has been acknowledged.
-    pub(super) fn record(&mut self, request: u64, command: Bytes, response: Bytes) {
+    pub fn record(&mut self, request: u64, command: Bytes, response: Bytes) {
         if self.0.iter().any(|known| known.request == request) {
             return;
         }
@@ -41,7 +41,7 @@ impl Exchanges {
     }
 
     /// Returns the view of a program with the commands `C` and the responses `R`.
-    pub(super) fn seen<C, R>(&self) -> Seen<C, R> {
+    pub fn seen<C, R>(&self) -> Seen<C, R> {
         Seen {
             exchanges: self.clone(),
             types: PhantomData,

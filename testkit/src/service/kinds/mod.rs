@@ -22,7 +22,7 @@ const ONE_BYTE_VARIANTS: u8 = 128;
 
 /// Tells the kinds of the encoded values of one type.
 #[derive(Clone)]
-pub(super) struct Classifier {
+struct Classifier {
     kind: Arc<KindFn>,
     /// All kinds of the type. Empty if they are unknown.
     declared: Vec<String>,
@@ -33,7 +33,7 @@ type KindFn = dyn Fn(&Bytes) -> Option<String> + Send + Sync;
 
 impl Classifier {
     /// Uses the names that serde has for the variants.
-    pub(super) fn by_serde<T: SerdePayload>() -> Self {
+    fn by_serde<T: SerdePayload>() -> Self {
         let declared = declared::variants::<T::Value>();
         Self {
             declared: declared.iter().map(ToString::to_string).collect(),
@@ -42,7 +42,7 @@ impl Classifier {
     }
 
     /// Uses the names that `kind` returns.
-    pub(super) fn by_function<T: Payload>(
+    fn by_function<T: Payload>(
         kind: impl Fn(&T) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl Classifier {
 
     /// Uses the numbers of the variants, if the schema of the encoding begins with an enum. A
     /// [`Payload`] alone does not tell their names.
-    pub(super) fn by_schema<T: Payload>() -> Self {
+    fn by_schema<T: Payload>() -> Self {
         let schema = T::schema();
         let count = (0..ONE_BYTE_VARIANTS).find(|variant| !schema.knows(&[*variant]));
         let name = |variant: u8| format!("variant {variant}");
@@ -72,17 +72,47 @@ impl Classifier {
 
 /// The classifiers of a program.
 #[derive(Clone)]
-pub(super) struct Kinds {
-    pub(super) command: Classifier,
-    pub(super) response: Classifier,
+pub struct Kinds {
+    command: Classifier,
+    response: Classifier,
 }
 
 impl Kinds {
+    /// Uses the names that serde has for the variants of the commands `C` and the responses `R`.
+    pub fn by_serde<C: SerdePayload, R: SerdePayload>() -> Self {
+        Self {
+            command: Classifier::by_serde::<C>(),
+            response: Classifier::by_serde::<R>(),
+        }
+    }
+
+    /// Uses the numbers of the variants.
+    pub fn by_schema<C: Payload, R: Payload>() -> Self {
+        Self {
+            command: Classifier::by_schema::<C>(),
+            response: Classifier::by_schema::<R>(),
+        }
+    }
+
+    /// Uses the names that the functions return.
+    pub fn by_functions<C: Payload, R: Payload>(
+        command: fn(&C) -> &'static str,
+        response: fn(&R) -> &'static str,
+    ) -> Self {
+        Self {
+            command: Classifier::by_function(move |value| Some(command(value).to_owned())),
+            response: Classifier::by_function(move |value| Some(response(value).to_owned())),
+        }
+    }
+
+    /// Returns the kinds of an encoded command and of its response, as a line of the table has them.
+    pub fn describe(&self, command: &Bytes, response: &Bytes) -> String {
+        let command = self.command.kind(command);
+        format!("{command} -> {}", self.response.kind(response))
+    }
+
     /// Counts encoded commands with their responses.
-    pub(super) fn count<'a>(
-        &self,
-        applied: impl Iterator<Item = (&'a Bytes, &'a Bytes)>,
-    ) -> KindCounts {
+    pub fn count<'a>(&self, applied: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> KindCounts {
         let mut pairs = BTreeMap::new();
         for (command, response) in applied {
             let pair = (self.command.kind(command), self.response.kind(response));

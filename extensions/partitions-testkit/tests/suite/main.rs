@@ -1,0 +1,8 @@
+//! Tests of the conformance suites and of the simulation: correct states pass, and each seeded bug
+//! is found.
+
+mod conformance;
+mod database;
+mod service;
+mod shop;
+mod texts;
