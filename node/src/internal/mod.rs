@@ -16,7 +16,6 @@ pub use self::methods::{
     OpenRecoveryInternals, RecoveryInternals,
 };
 pub use crate::disk::store::commit;
-pub use crate::disk::store::commit;
 pub use crate::disk::usage::{StateFiles, UsageMonitor};
 pub use crate::handle::archive::{ArchiveSource, ArchiveTail, Continuation};
 pub use crate::handle::decoding::{DecodedPermit, decode_request};
