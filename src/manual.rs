@@ -15,7 +15,6 @@ pages! {
     custom_parts "custom-parts",
     deployment "deployment",
     discovery "discovery",
-    disk_state "disk-state",
     #[cfg(feature = "paxos")] engines "engines",
     events "events",
     getting_started "getting-started",

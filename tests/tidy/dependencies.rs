@@ -106,6 +106,16 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         ],
         &["quorate-load", "quorate-storage-file", "quorate-testkit"],
     ),
+    (
+        "quorate-redb",
+        &[
+            "quorate-consensus-api",
+            "quorate-durable",
+            "quorate-node",
+            "quorate-partitions",
+        ],
+        &["quorate-testkit"],
+    ),
     ("quorate-load", &[], &[]),
     // Only the feature `credentials` uses `quorate-durable`.
     (

@@ -173,7 +173,7 @@ async fn run(
     client
         .connect()
         .await?
-        .propose(Command::Transaction(vec![(key.into(), operation)]))
+        .propose(Command::Transaction(vec![(key.into(), operation)]).into())
         .await?;
     Ok(())
 }

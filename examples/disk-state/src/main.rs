@@ -21,159 +21,34 @@
 //! After the loss of a majority, `quorate recover /tmp/texts-1` bootstraps a new cluster from a
 //! survivor. Start its members with the new name in the environment variable `CLUSTER`.
 //!
-//! To upgrade from a release before 0.1.2, stop all members and start them with this program. Each
-//! member rebuilds its database from its last snapshot and its log. The file `texts.redb` directly
-//! in the data directory is then unused, and can be deleted.
+//! `texts.rs` has the state. To upgrade from a release before 0.1.4, stop all members and start them
+//! with this program.
 
-use std::io::{BufReader, Read};
-use std::path::{Path, PathBuf};
+mod texts;
+
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use quorate::client::{ClientAccess, InProcess, Permission, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
-use quorate::disk::{
-    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
-};
+use quorate::disk::{DiskError, OnDisk};
 use quorate::{Client, ClientListener, FileLog, Node, NodeConfig, Raft, Tcp};
 use quorate_program::memory_limit_bytes;
 use quorate_program::{LogFormat, Logging, address, print_error};
-use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
-use serde::Deserialize;
+use quorate_redb::Redb;
 use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
-const TEXTS: TableDefinition<&str, &str> = TableDefinition::new("texts");
-/// The node's records, such as the applied index and the client sessions.
-const RECORDS: TableDefinition<u32, &[u8]> = TableDefinition::new("records");
+use crate::texts::Texts;
+
 /// Bytes of log between two flushes, and bytes of log that are kept for lagging members. A crash
 /// reverts redb to its last flush.
 const LOG_BYTES: u64 = 1 << 20;
-/// The cache of a database. redb's default is 1 GiB, whatever the memory limit is, and an export
-/// opens a second database.
-const CACHE_BYTES: usize = 16 << 20;
-
-struct Texts(Database);
-
-impl Texts {
-    fn open(directory: &Path) -> Result<Self, DiskError> {
-        let database = Database::builder()
-            .set_cache_size(CACHE_BYTES)
-            .create(directory.join("texts.redb"))?;
-        let tables = database.begin_write()?;
-        tables.open_table(TEXTS)?;
-        tables.open_table(RECORDS)?;
-        tables.commit()?;
-        Ok(Self(database))
-    }
-
-    fn get(&self, name: &str) -> Result<Option<String>, DiskError> {
-        Ok(self
-            .0
-            .begin_read()?
-            .open_table(TEXTS)?
-            .get(name)?
-            .map(|text| text.value().to_owned()))
-    }
-
-    /// Fills a new database with names and their texts.
-    fn fill(
-        &self,
-        pairs: impl Iterator<Item = Result<(String, String), DiskError>>,
-    ) -> Result<(), DiskError> {
-        let transaction = self.0.begin_write()?;
-        let mut texts = transaction.open_table(TEXTS)?;
-        for pair in pairs {
-            let (name, text) = pair?;
-            texts.insert(&*name, &*text)?;
-        }
-        drop(texts);
-        Ok(transaction.commit()?)
-    }
-}
-
-impl DiskStateMachine for Texts {
-    /// A name and its new text.
-    type Command = (String, String);
-    type Response = ();
-
-    fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
-        let mut transaction = self.0.begin_write()?;
-        transaction.set_durability(Durability::None)?;
-        let mut texts = transaction.open_table(TEXTS)?;
-        let mut records = transaction.open_table(RECORDS)?;
-        for (key, value) in
-            batch.apply(|_, (name, text)| Ok(texts.insert(&*name, &*text).map(drop)?))?
-        {
-            records.insert(key, &*value)?;
-        }
-        drop((texts, records));
-        Ok(transaction.commit()?)
-    }
-
-    fn record(&self, key: u32) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self
-            .0
-            .begin_read()?
-            .open_table(RECORDS)?
-            .get(key)?
-            .map(|value| value.value().to_vec()))
-    }
-
-    /// Commits an empty transaction with a sync, which makes all earlier commits durable. With
-    /// quick repair, a start after a crash need not read the whole database.
-    fn flush(&self) -> Result<(), DiskError> {
-        let mut transaction = self.0.begin_write()?;
-        transaction.set_durability(Durability::Immediate)?;
-        transaction.set_quick_repair(true);
-        Ok(transaction.commit()?)
-    }
-
-    fn export(&self) -> Result<Export, DiskError> {
-        let view = self.0.begin_read()?.open_table(TEXTS)?;
-        Ok(Export::cancellable(move |directory, cancellation| {
-            Self::open(directory)?.fill(view.iter()?.map(|pair| {
-                cancellation.check()?;
-                let (name, text) = pair?;
-                Ok((name.value().to_owned(), text.value().to_owned()))
-            }))
-        }))
-    }
-
-    fn digest_view(&self) -> Result<DigestView, DiskError> {
-        let view = self.0.begin_read()?.open_table(TEXTS)?;
-        Ok(DigestView::new(move |digest| {
-            for pair in view.iter()? {
-                let (name, text) = pair?;
-                digest.add([name.value(), text.value()])?;
-            }
-            Ok(())
-        }))
-    }
-
-    /// Loads a snapshot of a release before 0.1.2, which is a sequence of JSON values: the applied
-    /// index, and then each name with its text.
-    fn import(&self, _version: u32, snapshot: &mut dyn Read) -> Result<(), DiskError> {
-        let mut values = serde_json::Deserializer::from_reader(BufReader::new(snapshot));
-        u64::deserialize(&mut values)?;
-        self.fill(values.into_iter().map(|pair| Ok(pair?)))
-    }
-}
-
-impl DiskQueryable for Texts {
-    /// A name.
-    type Query = String;
-    /// The text of the name, or the error of the database.
-    type Answer = Result<Option<String>, String>;
-
-    fn query(&self, name: String) -> Self::Answer {
-        self.get(&name).map_err(|error| error.to_string())
-    }
-}
 
 /// Executes a line of the console, and returns the line to print.
-async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String, DiskError> {
+async fn execute(client: &Client<OnDisk<Redb<Texts>>>, line: String) -> Result<String, DiskError> {
     let Some((name, text)) = line.split_once(' ') else {
         return Ok(client
             .query(&line)
@@ -182,13 +57,14 @@ async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String,
     };
     // The client retries across a leader change, and its session keeps a late retry from
     // overwriting a newer text.
-    client.execute(&(name.into(), text.into())).await?;
+    let command = (name.to_owned(), text.to_owned());
+    client.execute(&command.into()).await?;
     Ok("set".into())
 }
 
 /// Opens the client port for the program `quorate`, if the environment names an address.
 async fn listen_for_operators(
-    node: &Node<OnDisk<Texts>>,
+    node: &Node<OnDisk<Redb<Texts>>>,
 ) -> Result<Option<ClientListener>, DiskError> {
     let Ok(address) = std::env::var("ADMIN") else {
         return Ok(None);
@@ -236,7 +112,7 @@ async fn run() -> Result<(), DiskError> {
         transport = transport.with_secret(Secret::from_file(path)?);
     }
     let log = FileLog::open(directory.join("log"))?;
-    let texts = OnDisk::open(directory.join("state"), Texts::open)?;
+    let texts = OnDisk::open(directory.join("state"), Redb::<Texts>::open)?;
     let cluster = std::env::var("CLUSTER")
         .ok()
         .filter(|name| !name.is_empty());
@@ -274,17 +150,5 @@ async fn run() -> Result<(), DiskError> {
     // Without a leader the session stays open, and expires later.
     let _ = timeout(Duration::from_secs(1), client.close()).await;
     node.shutdown().await;
-    Ok(())
-}
-
-#[test]
-fn import_of_json_snapshot_loads_all_texts() -> Result<(), DiskError> {
-    let directory = tempfile::tempdir()?;
-    let texts = Texts::open(directory.path())?;
-    texts.import(0, &mut &br#"17["a","first"]["b","second text"]"#[..])?;
-    assert_eq!(
-        [texts.get("a")?, texts.get("b")?],
-        [Some("first".into()), Some("second text".into())]
-    );
     Ok(())
 }

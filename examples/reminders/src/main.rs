@@ -3,8 +3,8 @@
 //!
 //! ```text
 //! cargo run -p reminders -- dev --mailbox /tmp/mailbox
-//! curl -d '{"Add": {"after_ms": 2000, "text": "tea"}}' localhost:8000/v1/commands
-//! cargo run -p reminders -- query null
+//! curl -d '{"Add": {"after_ms": 2000, "text": "tea", "user": "ann"}}' localhost:8000/v1/commands
+//! cargo run -p reminders -- query ann
 //! ```
 
 mod reminders;
@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 use quorate::Raft;
 use quorate::outbox::Delivery;
+use quorate_redb::{Event, Redb};
 use quorate_service::Service;
 use tokio::fs::File;
 use tokio::io::{self, AsyncWriteExt};
@@ -26,8 +27,10 @@ struct Flags {
 }
 
 /// A reminder may be delivered again after a failure. Its key lets the reader drop the duplicate.
-async fn deliver(flags: Flags, delivery: Delivery<String>) -> io::Result<()> {
-    let line = format!("{} {:?}\n", delivery.idempotency_key, delivery.event);
+async fn deliver(flags: Flags, delivery: Delivery<Event<String>>) -> io::Result<()> {
+    let Event { key, value: text } = delivery.event;
+    let user = String::from_utf8_lossy(&key);
+    let line = format!("{} {user:?} {text:?}\n", delivery.idempotency_key);
     let mut mailbox = File::options()
         .append(true)
         .create(true)
@@ -39,7 +42,7 @@ async fn deliver(flags: Flags, delivery: Delivery<String>) -> io::Result<()> {
 }
 
 fn main() -> ExitCode {
-    Service::on_disk("reminders", reminders::Reminders::open)
+    Service::on_disk("reminders", Redb::<reminders::Reminders>::open)
         .engine::<Raft>()
         .about("Delivers reminders when they are due")
         .version(env!("CARGO_PKG_VERSION"))

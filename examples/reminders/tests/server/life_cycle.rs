@@ -16,10 +16,11 @@ fn life_cycle(engine: &str) {
     assert_eq!(cluster.add(1, DAY_MS, "dentist"), 1);
     assert_eq!(cluster.add(2, 10, "tea"), 2);
     cluster.wait_for_delivery("tea");
-    let forged = cluster.post(3, "commands", None, &json!({ "Delivered": 99 }));
-    assert_eq!(forged["error"]["code"], "internal_command");
-    let forged = cluster.operate(3, "call Release").unwrap_err();
-    assert!(forged.contains("internal"), "{forged}");
+    let forged = json!({ "quorate-redb": { "Acknowledge": 99 } });
+    let refused = cluster.post(3, "commands", None, &forged);
+    assert_eq!(refused["error"]["code"], "invalid_json");
+    let refused = cluster.operate(3, &format!("call {forged}")).unwrap_err();
+    assert!(refused.contains("expected `Add`"), "{refused}");
 
     cluster.members.kill_all();
     (1..=3).for_each(|id| cluster.start(id, ""));

@@ -70,7 +70,10 @@ impl Store for Client<'_> {
                 .zip(steps.iter().map(|step| operation(step.action)))
                 .collect();
             self.runtime
-                .block_on(self.partitions.propose(Command::Transaction(operations)))
+                .block_on(
+                    self.partitions
+                        .propose(Command::Transaction(operations).into()),
+                )
                 .map(Ok)
         };
         result

@@ -1,0 +1,50 @@
+//! A replicated state on redb, from its domain logic alone.
+//!
+//! Implement [`State`], and pass [`Redb::open`] wherever quorate takes the function that opens a
+//! database: `Service::on_disk`, `OnDisk::open` or `Partitions::open_on_disk`. `docs/disk-state.md`
+//! has a complete service.
+//!
+//! Each row, timer and event belongs to a *key*, and a command reaches only the keys that it
+//! declares. So a state that works as one group also works as partitions, and a split or a copy
+//! cannot omit anything.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | `state`, `rows`, `table` | What the user implements, and what that code reads and writes. |
+//! | `command` | The user's commands and the crate's own commands, in one type. |
+//! | `format` | The tables in redb, and the only code that changes rows. |
+//! | `database`, `cache`, `earlier` | Opening a database, its cache, and the conversion of another layout. |
+//! | `machine` | Transactions, migrations, copies, digests and queries. |
+//! | `timers`, `outbox` | The rows that fire, and the rows that are delivered. |
+//! | `partition` | Pages, sizes and split keys. |
+
+mod cache;
+mod command;
+mod database;
+mod earlier;
+mod format;
+mod machine;
+mod outbox;
+#[cfg(feature = "partitions")]
+mod partition;
+mod rows;
+mod state;
+mod table;
+#[cfg(all(test, feature = "partitions"))]
+mod tests;
+mod timers;
+
+pub use command::{Command, SerdeCommand};
+pub use database::Redb;
+pub use outbox::Event;
+pub use rows::Rows;
+pub use state::{EarlierDatabase, Migration, State};
+pub use table::{Address, Row, RowId, Table};
+
+/// The result of a function that uses the database. An error in a command stops the node.
+pub type Result<T> = std::result::Result<T, quorate_node::DiskError>;
+
+/// Runs the examples of this page as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/disk-state.md")]
+mod pages {}
