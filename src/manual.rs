@@ -15,7 +15,6 @@ pages! {
     custom_parts "custom-parts",
     deployment "deployment",
     discovery "discovery",
-    disk_state "disk-state",
     #[cfg(feature = "paxos")] engines "engines",
     events "events",
     getting_started "getting-started",
@@ -26,6 +25,5 @@ pages! {
     requests "requests",
     security "security",
     #[cfg(feature = "json")] state_machine "state-machine",
-    testing_a_service "testing-a-service",
     upgrading "upgrading",
 }

@@ -97,6 +97,16 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
         &["quorate-storage-file", "quorate-testkit"],
     ),
     (
+        "quorate-partitions-testkit",
+        &[
+            "quorate-consensus-api",
+            "quorate-node",
+            "quorate-partitions",
+            "quorate-testkit",
+        ],
+        &[],
+    ),
+    (
         "quorate-transactions",
         &[
             "quorate-client",
@@ -105,6 +115,16 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-partitions",
         ],
         &["quorate-load", "quorate-storage-file", "quorate-testkit"],
+    ),
+    (
+        "quorate-redb",
+        &[
+            "quorate-consensus-api",
+            "quorate-durable",
+            "quorate-node",
+            "quorate-partitions",
+        ],
+        &["quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),
     // Only the feature `credentials` uses `quorate-durable`.
