@@ -130,7 +130,7 @@ impl MapManager {
     }
 
     /// Runs until the partitions or the replica stop.
-    pub(crate) async fn run(mut self, context: &HostContext) -> Result<(), Error> {
+    pub(crate) async fn run(mut self, context: &Arc<HostContext>) -> Result<(), Error> {
         loop {
             let replica = context.map_replica();
             let is_outdated =
@@ -266,7 +266,11 @@ impl MapManager {
 
     /// Records this start in the map's log. Once the entry is applied, the local map is at least as
     /// new as any map that this host has acted on.
-    async fn sync(&self, context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
+    async fn sync(
+        &self,
+        context: &Arc<HostContext>,
+        replica: &Node<MapMachine>,
+    ) -> Result<(), Error> {
         // If the voters have lost their disks and another host has the map, a layout would begin a
         // second, empty cluster.
         context
@@ -279,7 +283,9 @@ impl MapManager {
                 .layout
                 .clone()
                 .filter(|_| self.latest.get().epoch() == 0);
-            if layout.is_some() && !upgrade::record_first_version(context).await? {
+            if let Some(layout) = &layout
+                && !upgrade::record_first_version(context, &layout.hosts).await?
+            {
                 sleep(&*context.clock, context.config.probe_timeout / 4).await;
                 continue;
             }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
-use quorate_consensus_api::{Failure, GroupId, NodeId, StartError, Time};
+use quorate_consensus_api::{Failure, GroupId, NodeId, StartError, StopCause, Time};
 use quorate_lock::lock;
 use quorate_node::internal::{AnyNode, GroupBuilderInternals, HostInternals, NodeInternals};
 use quorate_node::{BackupError, Choice, GroupBuilder, Host};
@@ -66,7 +66,7 @@ pub(crate) trait Shards: Send + Sync {
         start: &'a Start,
         has_log: bool,
         allowed_version: Option<u32>,
-    ) -> BoxFuture<'a, Result<ShardHandle, String>>;
+    ) -> BoxFuture<'a, Result<ShardHandle, StopCause>>;
 
     /// Removes the directory of `group`, if it exists.
     fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>>;
@@ -105,13 +105,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
         start: &'a Start,
         has_log: bool,
         allowed_version: Option<u32>,
-    ) -> BoxFuture<'a, Result<ShardHandle, String>> {
+    ) -> BoxFuture<'a, Result<ShardHandle, StopCause>> {
         Box::pin(async move {
-            let shard = self
-                .factory
-                .open(&node, group, has_log)
-                .await
-                .map_err(|failure| failure.0)?;
+            let shard = self.factory.open(&node, group, has_log).await?;
             let initial_members = if let Start::Bootstrap(members) = start {
                 &members[..]
             } else {
@@ -128,12 +124,11 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
                 Start::Join => builder.join().start(),
                 Start::Detached => builder.unsafe_detach().start(),
             };
-            if let Err(StartError::Incompatible { cause, .. }) = &replica {
-                stop_if_outdated(&self.host.erased(), cause);
+            match replica {
+                Ok(replica) => Ok(ShardHandle::new(&replica)),
+                Err(StartError::Incompatible { cause, .. }) => Err(cause.into()),
+                Err(error) => Err(error.to_string().into()),
             }
-            Ok(ShardHandle::new(
-                &replica.map_err(|error| error.to_string())?,
-            ))
         })
     }
 
@@ -342,7 +337,9 @@ impl ReplicaManager {
         let replica = self
             .shards
             .start(node, group, &start, has_log, allowed_version)
-            .await?;
+            .await
+            .inspect_err(|cause| stop_if_outdated(&self.context, &self.host, group, cause))
+            .map_err(|cause| cause.to_string())?;
         self.context.replicas_mut().insert(group, replica);
         if start == Start::Detached {
             self.detached.insert(group);

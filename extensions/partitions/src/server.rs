@@ -34,7 +34,7 @@ use crate::rpc::dedup::ReceivedCommands;
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
 use crate::shard::request::{encoded, is_keyed, is_once};
-use crate::upgrade::FindGroupBelow;
+use crate::upgrade::{FindGroupBelow, RunningVersion};
 use crate::upload::{BeginUpload, ConvertUpload, WriteUpload};
 
 /// Bytes that a call counts towards `served_bytes_max`, in addition to its body.
@@ -217,6 +217,7 @@ impl Server {
             CopyKeys::ID => self.start::<CopyKeys>(call, body),
             LostLogs::ID => self.start::<LostLogs>(call, body),
             FindGroupBelow::ID => self.start::<FindGroupBelow>(call, body),
+            RunningVersion::ID => self.start::<RunningVersion>(call, body),
             Sample::ID => self.start::<Sample>(call, body),
             TakeLeadership::ID => self.start::<TakeLeadership>(call, body),
             IsImpaired::ID => self.start::<IsImpaired>(call, body),

@@ -12,8 +12,9 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
+use futures::future::join_all;
 use quorate_consensus_api::health::Findings;
-use quorate_consensus_api::{GroupId, Incompatibility, StopCause, Time};
+use quorate_consensus_api::{GroupId, Incompatibility, NodeId, StopCause, Time};
 use quorate_lock::lock;
 use quorate_node::Host;
 use quorate_node::internal::{HostInternals, NodeInternals};
@@ -22,8 +23,10 @@ use serde::{Deserialize, Serialize};
 use crate::context::HostContext;
 use crate::erased::ShardHandle;
 use crate::error::Error;
+use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::placement::Stage;
+use crate::map_group::MAP_GROUP;
 use crate::map_replica::HealthCheck;
 use crate::mutation::mutated;
 use crate::replica_manager::Shards;
@@ -74,7 +77,9 @@ pub(crate) fn agreed(context: &HostContext) -> u32 {
     let mut highest = context.latest.service_version();
     for replica in context.all_replicas() {
         let upgrade = replica.upgrade();
-        context.versions.program.get_or_init(|| upgrade.own.machine);
+        if context.versions.program.set(upgrade.own.machine).is_ok() {
+            context.latest.wake();
+        }
         highest = highest.max(upgrade.agreed.machine);
     }
     let mut limits = lock(&context.versions.limits);
@@ -130,26 +135,68 @@ pub(crate) async fn pin(
     Ok(limits.pins.get(&to).map_or(version, |pin| pin.version))
 }
 
-/// Records this host's version as that of a new cluster, before the cluster has any group. Returns
-/// false if the call must be repeated.
-pub(crate) async fn record_first_version(context: &HostContext) -> Result<bool, Error> {
-    let versions = &context.versions;
-    if !versions.is_manual {
+/// Records the lowest version of the responding initial `hosts` as that of a new cluster, before the
+/// cluster has any group. Returns false if the call must be repeated.
+pub(crate) async fn record_first_version(
+    context: &Arc<HostContext>,
+    hosts: &[NodeId],
+) -> Result<bool, Error> {
+    if !context.versions.is_manual {
         return Ok(true);
     }
-    let is_known = |_: &_| versions.program.get().is_some();
-    context.map_where(Time::MAX, is_known).await?;
-    Ok(match versions.program.get() {
-        Some(&version @ 1..) => context.change(Change::BeginAt(version)).await.is_ok(),
-        _ => true,
-    })
+    let own = program_version(context).await?;
+    if own == 0 {
+        return Ok(true);
+    }
+    // The voters of the map have all started once it can be read.
+    if context.current_map().await.is_err() {
+        return Ok(false);
+    }
+    let router = Router::new(context.clone());
+    let deadline = context.after(context.config.probe_timeout * IDLE_TIMEOUTS);
+    let calls = hosts
+        .iter()
+        .map(|host| router.call(*host, RunningVersion, deadline));
+    let versions = join_all(calls).await.into_iter().flatten();
+    let lowest = versions.fold(own, u32::min);
+    Ok(context.change(Change::BeginAt(lowest)).await.is_ok())
 }
 
-/// Stops `host` if `cause` says that its program is older than an agreed version.
-pub(crate) fn stop_if_outdated(host: &Host<(), ()>, cause: &Incompatibility) {
-    if let Incompatibility::OldStateMachine { .. } = cause {
+/// Returns the version that this host runs, once it is known.
+async fn program_version(context: &HostContext) -> Result<u32, Error> {
+    let program = &context.versions.program;
+    context
+        .map_where(Time::MAX, |_| program.get().is_some())
+        .await?;
+    program.get().copied().ok_or(Error::Stopped)
+}
+
+/// Stops `host` if its program is too old for a group in which it votes. `cause` has stopped its
+/// replica of `group`, or has kept that replica from starting.
+///
+/// A replica that is still joining stops alone. Without `manual_finalize`, a move may bring a group
+/// that is upgraded already, while the host's other groups still need the host.
+pub(crate) fn stop_if_outdated(
+    context: &HostContext,
+    host: &Host<(), ()>,
+    group: GroupId,
+    cause: &StopCause,
+) {
+    let map = context.latest.get();
+    if let StopCause::Incompatible(cause) = cause
+        && let Incompatibility::OldStateMachine { .. } = **cause
+        && map
+            .placement(group)
+            .is_some_and(|it| it.is_settled_on(context.id))
+    {
+        stop(host, Incompatibility::clone(cause));
+    }
+}
+
+fn stop(host: &Host<(), ()>, cause: Incompatibility) {
+    if host.status().stopped.is_none() {
         tracing::error!("the host stops: {cause}");
-        host.fail(cause.clone().into());
+        host.fail(cause.into());
     }
 }
 
@@ -165,32 +212,29 @@ pub(crate) fn follow(
     async move {
         let _health_check = health_check;
         let versions = &context.versions;
-        // Without `manual_finalize`, the first replica usually tells the version soon enough.
-        let mut needs_program = versions.is_manual;
+        if !versions.is_manual {
+            // The first replica tells the version, and saves the opening of a temporary database.
+            let has_no_replica = |map: &Map| {
+                let mut groups = map.groups().filter(|(group, _)| *group != MAP_GROUP);
+                map.epoch() > 0 && !groups.any(|(_, it)| it.has_replica_on(context.id))
+            };
+            let deadline = context.after(context.config.probe_timeout * IDLE_TIMEOUTS);
+            context.map_where(deadline, has_no_replica).await?;
+        }
         loop {
             let recorded = context.latest.service_version();
             let cluster = agreed(&context);
-            if needs_program && versions.program.get().is_none() {
+            if versions.program.get().is_none() {
                 match shards.program_version(context.map_replica().erased()).await {
                     Ok(version) => _ = versions.program.set(version),
                     Err(failure) => tracing::warn!("a new database cannot be opened: {failure}"),
                 }
                 context.latest.wake();
             }
-            needs_program = true;
-            if let Some(cause) = incompatibility(&context, recorded) {
-                stop_if_outdated(&host, &cause);
-                return Ok(());
-            }
+            check_program(&context, &host, recorded);
             let is_pending = allow_version(&context, cluster);
-            // A host without replicas knows the cluster's version only from the map.
-            if versions.is_manual
-                && cluster > recorded
-                && context.is_synced()
-                && context.latest.can_skip_indexes()
-            {
-                // The next round repeats a change that fails.
-                let _ = context.change(Change::Finalize(cluster)).await;
+            if versions.is_manual && cluster > recorded {
+                record_agreed(&context, cluster).await;
             }
             let interval = if is_pending {
                 context.config.probe_timeout
@@ -216,23 +260,39 @@ fn report_versions(context: Weak<HostContext>) -> Arc<HealthCheck> {
     })
 }
 
-/// Returns the reason why this host's program is too old, if it is. `recorded` is the version in
-/// the map.
-fn incompatibility(context: &HostContext, recorded: u32) -> Option<Incompatibility> {
-    let own = *context.versions.program.get()?;
-    if own < recorded {
-        return Some(Incompatibility::OldStateMachine {
+/// Stops `host` if its program is too old. `recorded` is the version in the map.
+fn check_program(context: &HostContext, host: &Host<(), ()>, recorded: u32) {
+    if let Some(&own) = context.versions.program.get()
+        && own < recorded
+    {
+        let cause = Incompatibility::OldStateMachine {
             agreed: recorded,
             own,
             recorded_in: "the map".to_owned(),
-        });
+        };
+        stop(host, cause);
     }
-    let cause_of = |replica: ShardHandle| match replica.status().stopped? {
-        StopCause::Incompatible(cause) => Some(Incompatibility::clone(&cause)),
-        _ => None,
-    };
-    let mut causes = context.all_replicas().into_iter().filter_map(cause_of);
-    causes.find(|cause| matches!(cause, Incompatibility::OldStateMachine { .. }))
+    for replica in context.all_replicas() {
+        if let Some(cause) = replica.status().stopped {
+            stop_if_outdated(context, host, replica.group(), &cause);
+        }
+    }
+}
+
+/// Records `version`, on which a group has agreed, for the hosts that have no such group. The record
+/// stops all older hosts, so it waits until there is none. A recovery cannot wait for lost hosts.
+async fn record_agreed(context: &HostContext, version: u32) {
+    if !context.is_synced() || !context.latest.can_skip_indexes() {
+        return;
+    }
+    let health = context.map_replica().health().await;
+    let mut reports = health.members.iter().filter_map(|member| member.report());
+    let may_record = health.can_finalize(version).is_ok()
+        || context.latest.get().is_recovering() && reports.all(|it| it.machine_version >= version);
+    if may_record {
+        // The next round repeats a change that fails.
+        let _ = context.change(Change::Finalize(version)).await;
+    }
 }
 
 /// Raises the limit of each replica that is below the version `cluster`. Returns true if there is
@@ -272,5 +332,19 @@ impl Procedure for FindGroupBelow {
     fn serve(self, router: &Router) -> impl Future<Output = Result<Self::Output, Error>> + Send {
         let replica = replicas_below(&router.context, self.0).next();
         ready(Ok(replica.map(|replica| replica.group())))
+    }
+}
+
+/// The request for the version of the state machine that a host runs. The host needs no replica.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RunningVersion;
+
+impl Procedure for RunningVersion {
+    const ID: u16 = 46;
+
+    type Output = u32;
+
+    async fn serve(self, router: &Router) -> Result<u32, Error> {
+        program_version(&router.context).await
     }
 }

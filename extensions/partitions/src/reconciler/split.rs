@@ -449,8 +449,13 @@ impl Transfer<'_> {
             page => Vec::from_iter(page),
         };
         if let Some(page) = pages.iter().find(|page| page.version > version) {
+            // A finalization needs all hosts, which a recovery does not have.
+            let remedy = match source {
+                Source::SealedFor(_) => "finalize the upgrade first",
+                Source::Survivor => "roll the surviving hosts back first",
+            };
             return Err(TransferError::Impossible(Error::refused(format!(
-                "the keys {} need version {} of the state machine; finalize the upgrade first",
+                "the keys {} need version {} of the state machine, which is not finalized; {remedy}",
                 self.span, page.version
             ))));
         }
@@ -493,12 +498,22 @@ impl Transfer<'_> {
         pages.map_err(|failure| TransferError::Impossible(self.unreadable(&failure)))
     }
 
-    /// Fails if the new group has agreed on a later version than `version`, which this host runs.
-    /// That is possible only if this host is no member of that group.
+    /// Fails if the new group has agreed on a later version than `version`, or may do so during a
+    /// split. That is possible only if this host is no member of that group.
     async fn check_not_newer_than(&self, version: u32) -> Result<(), TransferError> {
         let context = &*self.router.context;
         let map = context.latest.get();
         let placement = map.placement(self.new_group);
+        // Only a member can keep the new group at `version` if the upgrade is finalized meanwhile.
+        if matches!(self.source, Source::SealedFor(_))
+            && version < self.replica.upgrade().own.machine
+            && !placement.is_some_and(|placement| placement.is_settled_on(context.id))
+        {
+            return Err(TransferError::Impossible(Error::refused(format!(
+                "host {} has left group {} during an upgrade; split again",
+                context.id, self.new_group
+            ))));
+        }
         if placement.is_some_and(|placement| placement.has_replica_on(context.id)) {
             return Ok(());
         }

@@ -14,7 +14,7 @@ use redb::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::versions::{CENTS, EUROS};
+use super::versions::{CENTS, EUROS, PAGE_VERSION};
 use crate::tests::table::{Append, INDEX, Lookup, Rows, Table};
 use crate::{DiskPartition, Key, KeyRange, Page, Partition};
 
@@ -193,6 +193,13 @@ impl DiskStateMachine for DiskTable {
 
     fn machine_version(&self) -> u32 {
         self.program_version
+    }
+
+    fn version_needed(command: &DiskCommand) -> u32 {
+        match command {
+            DiskCommand::Insert(_) => PAGE_VERSION.get(),
+            _ => 0,
+        }
     }
 }
 

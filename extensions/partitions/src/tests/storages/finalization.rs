@@ -7,8 +7,9 @@ use quorate_testkit::hosts::ReplicaFault;
 use super::cluster::{Storage, StorageSimulation};
 use super::migrations::on_prices_in_both_storages;
 use super::prices::{Prices, all_at};
-use super::versions::{CENTS, EUROS, IS_MANUAL, install};
+use super::versions::{CENTS, EUROS, IS_MANUAL, PAGE_VERSION, install};
 use super::{Disk, FIRST, SECOND_GROUP, assert_refused, until_sealed};
+use crate::map::placement::Stage;
 use crate::tests::world::{SECOND, TIMEOUT};
 use crate::{Error, mutation};
 
@@ -19,6 +20,7 @@ on_prices_in_both_storages! {
     restore_before_finalize_keeps_version,
     recovery_before_finalize_keeps_version,
     finalize_after_automatic_upgrades_begins_at_agreed_version,
+    new_cluster_of_mixed_programs_begins_at_lowest_version,
 }
 
 /// Gives `manual_finalize` to the hosts that start until the value is dropped.
@@ -34,6 +36,7 @@ impl Manual {
 impl Drop for Manual {
     fn drop(&mut self) {
         IS_MANUAL.set(false);
+        PAGE_VERSION.set(0);
     }
 }
 
@@ -57,6 +60,14 @@ impl<S: Storage> StorageSimulation<S> {
             let health = actor.partitions.context().map_replica().health().await;
             (health.agreed_version(), health.newest_version())
         })
+    }
+
+    #[track_caller]
+    fn assert_runs(&self, host: u64) {
+        assert_eq!(
+            self.world.sim.app(host).unwrap().host.status().stopped,
+            None
+        );
     }
 
     /// Checks that `host` has stopped, because it runs `EUROS` and `CENTS` is agreed.
@@ -157,7 +168,7 @@ fn restore_before_finalize_keeps_version<S: Storage>() {
     assert_eq!(target.rows(), all_at(5));
 }
 
-/// The recovered map has lost its record of the version, and host 4 has no replica that shows it.
+/// Host 4 has no replica that shows the version, and gets one of the rebuilt group.
 fn recovery_before_finalize_keeps_version<S: Storage>() {
     let _manual = Manual::on();
     let mut cluster = StorageSimulation::<S>::with_euros(4);
@@ -201,6 +212,123 @@ fn rollback_after_automatic_upgrade_stops_host() {
     cluster.world.sim.restart(3);
     cluster.world.sim.run_for(8 * SECOND);
     cluster.assert_too_old(3);
+}
+
+/// Host 4 is no voter of the map.
+fn new_cluster_of_mixed_programs_begins_at_lowest_version<S: Storage>() {
+    let _manual = Manual::on();
+    install(CENTS, 1..=3);
+    install(EUROS, [4]);
+    let mut cluster = StorageSimulation::<S>::new(31, 4, false);
+    let world = &mut cluster.world;
+    world.run_ok_on(1, async |actor| actor.partitions.ready().await);
+    world.sim.run_for(2 * SECOND);
+    assert_eq!(cluster.shown_versions(), (Some(EUROS), CENTS));
+    cluster.assert_runs(4);
+}
+
+/// Returns a cluster without `manual_finalize`, in which only host 4 runs the old program. Host 4
+/// has no replica, so the partition has the new version.
+fn half_upgraded<S: Storage>() -> StorageSimulation<S> {
+    let mut cluster = StorageSimulation::<S>::with_euros(4);
+    install(CENTS, 1..=3);
+    cluster.restart_all();
+    assert_eq!(cluster.rows(), all_at(500));
+    cluster
+}
+
+#[test]
+fn move_of_upgraded_group_to_old_host_waits_and_keeps_the_host() {
+    let mut cluster = half_upgraded::<Prices>();
+    let sim = &mut cluster.world.sim;
+    sim.spawn(1, async |actor, _| {
+        actor.partitions.move_replica(FIRST, 3, 4).await
+    });
+    sim.run_for(8 * SECOND);
+    cluster.assert_runs(4);
+    cluster.world.sim.restart(4);
+    cluster.world.sim.run_for(8 * SECOND);
+    cluster.assert_runs(4);
+    assert!(!cluster.world.map(1).is_settled());
+    install(CENTS, [4]);
+    cluster.world.sim.restart(4);
+    let world = &mut cluster.world;
+    world.run_ok_on(1, async |actor| actor.partitions.settled().await);
+    assert_eq!(cluster.rows(), all_at(500));
+}
+
+#[test]
+fn manual_finalize_added_during_upgrade_keeps_old_host() {
+    let mut cluster = half_upgraded::<Prices>();
+    let _manual = Manual::on();
+    cluster.world.sim.restart(1);
+    cluster.world.sim.run_for(12 * SECOND);
+    cluster.assert_runs(4);
+}
+
+#[test]
+fn host_on_disk_without_replicas_reports_its_version_at_once() {
+    let mut cluster = StorageSimulation::<Disk>::with_euros(4);
+    cluster.world.sim.restart(4);
+    cluster.world.sim.run_for(2 * SECOND);
+    let runs = cluster.world.run_ok_on(4, async |actor| {
+        let replica = actor.partitions.context().map_replica();
+        Ok(replica.health_report().await?.machine_version)
+    });
+    assert_eq!(runs, EUROS);
+}
+
+#[test]
+fn split_on_disk_whose_sender_left_the_new_group_is_abandoned() {
+    let _manual = Manual::on();
+    let mut cluster = StorageSimulation::<Disk>::with_euros(6);
+    cluster.deploy(CENTS);
+    let world = &mut cluster.world;
+    let until = world.sim.now() + 8 * SECOND;
+    for host in 1..=3 {
+        let faults = &world.fault_state.replica_faults;
+        faults.set(NodeId(host), FIRST, ReplicaFault::Stalled, until);
+    }
+    let sim = &mut world.sim;
+    let split = sim.spawn(1, async |actor, _| actor.partitions.split("i").await);
+    sim.run_until(TIMEOUT, |sim| {
+        sim.app(1).unwrap().partitions.map().stage(SECOND_GROUP) == Some(Stage::Opening)
+    });
+    for host in 1..=3 {
+        world.run_ok_on(1, async move |actor| {
+            let partitions = actor.partitions;
+            partitions.move_replica(SECOND_GROUP, host, host + 3).await
+        });
+    }
+    world.sim.run_until(TIMEOUT, |_| split.is_over());
+    assert_refused(split.take().unwrap(), "was abandoned");
+    assert_eq!(cluster.rows(), all_at(5));
+}
+
+#[test]
+fn pages_of_unfinalized_version_abandon_split_and_need_rollback_for_recovery() {
+    let _manual = Manual::on();
+    let mut cluster = StorageSimulation::<Disk>::with_euros(3);
+    cluster.deploy(CENTS);
+    PAGE_VERSION.set(CENTS);
+    let world = &mut cluster.world;
+    let split = world.on(1, async |actor| actor.partitions.split("i").await);
+    assert_refused(split, "was abandoned");
+    let mut recover = || {
+        world.sim.crash_all();
+        world.sim.start(1);
+        world.sim.run_for(4 * SECOND);
+        world.on(1, async |actor| {
+            let plan = actor.partitions.plan_recovery([2, 3]).await?;
+            actor.partitions.unsafe_recover(&plan).await
+        })
+    };
+    let refusal = recover().unwrap_err().to_string();
+    assert!(refusal.contains("roll the surviving hosts"), "{refusal}");
+    PAGE_VERSION.set(0);
+    install(EUROS, [1]);
+    assert_eq!(recover(), Ok(()));
+    assert_eq!(cluster.rows(), all_at(5));
 }
 
 /// Finalizes after the seal of a split, and before the new group gets a page. Returns the number of

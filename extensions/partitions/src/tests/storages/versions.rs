@@ -14,6 +14,8 @@ thread_local! {
     static VERSIONS: RefCell<BTreeMap<u64, u32>> = RefCell::default();
     /// Whether the hosts that start on this thread have `manual_finalize`.
     pub(super) static IS_MANUAL: Cell<bool> = const { Cell::new(false) };
+    /// The version that the pages of a table on disk need.
+    pub(super) static PAGE_VERSION: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Makes `hosts` run `version` from their next start on, in every simulation of this thread.
