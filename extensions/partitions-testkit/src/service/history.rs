@@ -398,7 +398,7 @@ mod tests {
     fn rejected_request_with_effect_is_violation() {
         let history = &mut history();
         history.record_rejection(7, "no");
-        assert!(history.findings.violations().is_empty());
+        assert_eq!(history.findings.violations(), []);
         apply(history, 8, 1).unwrap();
         assert!(apply(history, 7, 2).unwrap_err().0.contains("rejected"));
         history.record_rejection(8, "no");

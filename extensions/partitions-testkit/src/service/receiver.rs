@@ -1,6 +1,7 @@
 //! The system that a service delivers its outbox to. It compares the events with those of the
 //! unsplit state.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -72,7 +73,7 @@ impl<S: Partition> History<S> {
 
     fn receive_new(&mut self, event: &Event) {
         let queue = self.undelivered.get_mut(&event.key);
-        match queue.and_then(|queue| queue.pop_front()) {
+        match queue.and_then(VecDeque::pop_front) {
             Some((_, next)) if next == *event => self.findings.count("events delivered"),
             Some((_, next)) => self.violate(format_args!(
                 "{event} arrives in place of {next}; {CAUSES}"

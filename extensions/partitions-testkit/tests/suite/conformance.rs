@@ -65,13 +65,13 @@ fn assert_found(check: fn() -> Result<(), Broken>, cases: &[(Bug, &str, &str)]) 
 
 #[test]
 fn correct_state_in_memory_passes() {
-    conformance::partition(Shop::default, without_events, queries);
+    partition(Shop::default, without_events, queries);
     conformance::partition_with_outbox(Shop::default, with_events, queries);
 }
 
 #[test]
 fn correct_state_on_disk_passes() {
-    conformance::disk_partition(DiskShop::open, without_events, with_scan);
+    disk_partition(DiskShop::open, without_events, with_scan);
     conformance::disk_partition_with_outbox(DiskShop::open, with_events, with_scan);
 }
 

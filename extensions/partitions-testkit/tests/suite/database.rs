@@ -7,8 +7,8 @@ use std::sync::{Mutex, MutexGuard};
 
 use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export};
 use quorate::outbox::{Outbox, declare_outbox};
-use quorate::{LogTime, Queryable, StateMachine};
-use quorate_consensus_api::Payload;
+use quorate::{Queryable, StateMachine};
+use quorate_consensus_api::{LogTime, Payload};
 use quorate_partitions::{DiskPartition, KeyRange, Page, Partition, PartitionedOutbox};
 
 use crate::shop::{Bug, Command, Event, Query, Shop, has};

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::disk::DiskError;
 use quorate::outbox::Outbox;
-use quorate::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
+use quorate_consensus_api::LogTime;
 use quorate_partitions::{Key, KeyRange, Partition, PartitionedOutbox};
 use quorate_partitions_testkit::Random;
 use serde::{Deserialize, Serialize};
