@@ -50,8 +50,13 @@ fn adapt(command: clap::Command) -> Option<clap::Command> {
     })
 }
 
-/// Adds the flags of [`Options`] to `command`.
+/// Adds the flags of [`Options`] to `command`, which refuses `--group`.
 pub fn with_shared_flags(command: clap::Command) -> clap::Command {
+    with_group_flag(command).mut_arg("group", refused::<u32>)
+}
+
+/// Adds the flags of [`Options`] to `command`, including `--group`.
+pub(crate) fn with_group_flag(command: clap::Command) -> clap::Command {
     let quorate = CommandLine::command();
     let name = command.get_name().to_owned();
     // The `log` of a service also lists the commands of a running member.
@@ -59,7 +64,7 @@ pub fn with_shared_flags(command: clap::Command) -> clap::Command {
         let is_used = name == "log" || uses(&name, flag);
         flag.clone().hide(!is_used).help_heading(SHARED_HEADING)
     });
-    command.args(flags).mut_arg("group", refused::<u32>)
+    command.args(flags)
 }
 
 /// Hides `flag`, and refuses each value. The flag must exist, because the options have its field.
@@ -81,6 +86,8 @@ pub async fn run_in_service(
         Ok(mut command_line) => {
             command_line.options.service = Some(service);
             command_line.options.signature = Some(signature);
+            command_line.options.serve_flags =
+                root.find_subcommand("serve").map_or_default(required_flags);
             run_within(&command_line, || root).await
         }
         Err(error) => {
@@ -90,14 +97,29 @@ pub async fn run_in_service(
     }
 }
 
+/// Returns the flags that `serve` requires beside `--id` and `--data`, each after a space.
+fn required_flags(serve: &clap::Command) -> String {
+    let required = serve.get_arguments().filter(|flag| flag.is_required_set());
+    let with_value = |flag: &Arg| {
+        let name = flag.get_long().filter(|it| !matches!(*it, "id" | "data"))?;
+        let value = flag.get_value_names().and_then(<[_]>::first);
+        Some(format!(" --{name} {}", value.map_or("VALUE", |it| it)))
+    };
+    required.filter_map(with_value).collect()
+}
+
 /// Converts the matches of a subcommand. The derived conversion needs the matches of its parent.
-fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::Error> {
+pub(crate) fn command_line(name: &str, matches: &ArgMatches) -> Result<CommandLine, clap::Error> {
     let command = match name {
         "status" => Command::Status {
             check: matches.get_flag("check"),
         },
         "wait" => Command::Wait(FromArgMatches::from_arg_matches(matches)?),
         "watch" => Command::Watch,
+        #[cfg(feature = "partitions")]
+        "groups" => Command::Groups,
+        #[cfg(feature = "partitions")]
+        "partitions" => Command::Partitions(FromArgMatches::from_arg_matches(matches)?),
         "members" => Command::Members,
         "compare" => Command::Compare(FromArgMatches::from_arg_matches(matches)?),
         "upgrade" => Command::Upgrade(FromArgMatches::from_arg_matches(matches)?),

@@ -15,6 +15,7 @@ use quorate_partitions::Error;
 use quorate_program::{Explain, Explanation};
 
 use self::cluster::Cluster;
+pub use self::key::parse as parse_key;
 pub(crate) use self::readiness::Readiness;
 pub(crate) use self::settings::Settings;
 use self::settings::{Action, Filter};
@@ -74,6 +75,7 @@ async fn execute(
         Action::ReplaceHost { old, new, address } => {
             change::replace_host(&cluster, *old, *new, address).await
         }
+        Action::Copies { count } => change::copies(&cluster, *count).await,
         Action::Plan { run } => change::plan(&cluster, *run).await,
         Action::Wait { timeout } => change::wait(&cluster, *timeout).await,
         Action::Backup {

@@ -5,13 +5,14 @@ mod balancing;
 mod outbox;
 mod recovery;
 mod replacement;
+mod upgrade;
 
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
+use futures::{FutureExt, Stream};
 use quorate_client::{ClientAccess, ClientListener, ClientListenerConfig, Incoming};
 use quorate_consensus_api::{Clock, NodeId, Time};
 use quorate_lock::lock;
@@ -27,7 +28,7 @@ use crate::map::Map;
 use crate::partition::Partition;
 use crate::routed::{Command, KeyedCommand, Query};
 use crate::router::{Router, Sender, group_by_partition};
-use crate::scan::scan;
+use crate::scan::{Scan, scan};
 use crate::shard::keyed::KEYED_RETRIES_TIMEOUT;
 use crate::shard::request::{command_bytes, encode_with_header, keyed_bytes, query_bytes};
 use crate::span::Span;
@@ -221,24 +222,24 @@ impl<S: Partition> Partitions<S> {
         self.route_query(query, Some(span), false, Time::MAX).await
     }
 
-    /// Queries the partitions that overlap `range` sequentially, and returns their results in that
-    /// order. `query` receives each partition's part of the range, or each slot with hash
-    /// partitions. Concurrent splits neither skip nor repeat a key.
+    /// Returns a stream with the result of each partition that overlaps `range`, in the order of the
+    /// keys. A partition is queried only when the caller reads its result. Await the [`Scan`] itself
+    /// for all results.
+    ///
+    /// `query` receives each partition's part of the range, or each slot with hash partitions.
+    /// Concurrent splits neither skip nor repeat a key.
     ///
     /// Each result is linearizable, but the results together are not a consistent snapshot.
-    ///
-    /// # Errors
-    /// As for [`query`](Self::query).
-    pub async fn scan(
+    pub fn scan(
         &self,
         range: KeyRange,
         mut query: impl FnMut(&Span) -> S::Query,
-    ) -> Result<Vec<S::Answer>, Error> {
-        let query_in = |span| {
+    ) -> Scan<impl Stream<Item = Result<S::Answer, Error>>> {
+        let query_in = move |span| {
             let query = query(&span);
             async move { self.query_in(&span, query).await }
         };
-        scan(range, || self.known_map(), query_in).await
+        scan(range, move || self.known_map(), query_in)
     }
 
     /// Groups items by the partitions of their keys, in the order of each group's first item. The

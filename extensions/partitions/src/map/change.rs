@@ -4,6 +4,8 @@
 //! report therefore names its subject, and has no effect unless the map still waits for exactly
 //! that report.
 
+use std::collections::BTreeMap;
+
 use quorate_consensus_api::{GroupId, Membership, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +76,12 @@ pub(crate) enum Change {
     },
     /// Report: the new group of a split never opens, and the old group serves all its keys again.
     Abandoned(GroupId),
+    /// Sets the service's version of a new cluster. Has no effect once there is a map or a version.
+    BeginAt(u32),
+    /// Raises the service's version. No host can roll back afterwards.
+    Finalize(u32),
+    /// Changes the replication factor: gives every group these hosts, or changes nothing.
+    SetCopies(BTreeMap<GroupId, Vec<NodeId>>),
 }
 
 impl Change {
@@ -93,6 +101,7 @@ impl Change {
             | Self::Settled { .. } => 0,
             Self::Recovery(_) | Self::Left { .. } | Self::StartedInZones { .. } => 1,
             Self::Abandoned(_) => 2,
+            Self::BeginAt(_) | Self::Finalize(_) | Self::SetCopies(_) => 3,
         }
     }
 }
@@ -109,11 +118,17 @@ impl Map {
             Change::StartedInZones { layout, zones } if self.partitions.is_empty() => {
                 self.initialize_in_zones(&layout, &zones)?
             }
-            Change::Started(_) | Change::StartedInZones { .. } => false,
+            // The map's state machine keeps the service's version beside the map.
+            Change::Started(_)
+            | Change::StartedInZones { .. }
+            | Change::BeginAt(_)
+            | Change::Finalize(_) => false,
             _ if self.partitions.is_empty() => {
                 return Err(Error::unavailable("there is no map yet"));
             }
-            Change::Move(_) | Change::Split { .. } if self.is_recovering() => {
+            Change::Move(_) | Change::Split { .. } | Change::SetCopies(_)
+                if self.is_recovering() =>
+            {
                 return Err(Error::unavailable(
                     "a recovery is in progress; if it was interrupted, run it again",
                 ));
@@ -122,6 +137,7 @@ impl Map {
             Change::Drain(host) => self.drain(host)?,
             Change::RemoveHost(host) => self.remove_host(host)?,
             Change::Move(moves) => self.begin_moves(&moves)?,
+            Change::SetCopies(hosts) => self.set_copies(&hosts)?,
             Change::Split {
                 at,
                 initial_members,

@@ -15,7 +15,6 @@ use futures::Stream;
 use futures::stream::poll_fn;
 use quorate::client::{ClientAccess, Permission, enable_keepalive};
 use quorate::config::ClientListenerConfig;
-use quorate::{Node, StateMachine};
 use quorate_net::http::{Closing, serve_port};
 use quorate_net::internal::{AcceptLoop, Admission, Changes, ConnectionLimit, Grant, Guarded};
 use quorate_net::{ByteStream, Socket};
@@ -29,6 +28,7 @@ use super::error::GatewayError;
 use super::server::PENDING_CONNECTIONS_MIN;
 use crate::member::jobs::Stopping;
 use crate::members::drain_timeout;
+use crate::supervisor::Supervisor;
 
 /// The settings of a member that the gateway and the service's own servers share.
 #[derive(Clone, Debug)]
@@ -44,18 +44,18 @@ pub struct OwnListener {
     flag: &'static str,
     tcp: TcpListener,
     settings: PortSettings,
-    stopping: Stopping,
+    pub(crate) stopping: Stopping,
     drain_timeout: Duration,
     /// Dropped once the port and all its connections are closed.
     is_open: oneshot::Sender<()>,
 }
 
 impl OwnListener {
-    pub(crate) fn new<S: StateMachine>(
+    pub(crate) fn new(
         flag: &'static str,
         tcp: TcpListener,
         settings: PortSettings,
-        node: &Node<S>,
+        node: &dyn Supervisor,
         stopping: &Stopping,
         is_open: oneshot::Sender<()>,
     ) -> Self {
@@ -69,6 +69,9 @@ impl OwnListener {
         }
     }
 
+    /// Returns the connections of a protocol of your own. **Anybody can connect, so the server must
+    /// [authorize](Connection::authorizer) each request.** For gRPC, `grpc::serve` does that.
+    ///
     /// Accepts connections until the member stops, which closes the port and ends the stream. The
     /// stream yields no error, because the port logs its errors and continues. The stop waits for
     /// the open connections, so close each after its current request.
@@ -77,7 +80,7 @@ impl OwnListener {
     /// ALPN `protocols`: `h2` for gRPC. Of the connections without an
     /// [authorized](Authorizer::authorize) request, the port keeps the newest `connections_max`.
     /// All other limits are up to the server.
-    pub fn connections(
+    pub fn unchecked_connections(
         self,
         protocols: &'static [&'static str],
     ) -> impl Stream<Item = io::Result<Connection>> + Send + use<> {
