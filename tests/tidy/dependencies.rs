@@ -104,7 +104,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-partitions",
             "quorate-testkit",
         ],
-        &[],
+        &["quorate-redb"],
     ),
     (
         "quorate-transactions",

@@ -13,7 +13,6 @@ use quorate_testkit::conformance::Broken;
 use quorate_testkit::internal::{attempt, require};
 
 use super::halves::{check_declared_keys, check_move_of_all_keys};
-use super::outbox::check_new_events;
 use super::script::{NO_STEP, SPLIT_PHASES, Script};
 use super::subject::{Rule, Storage, Subject, start};
 use crate::events::Events;
@@ -182,9 +181,7 @@ pub fn all_with_outbox<D: DiskPartition + PartitionedOutbox<D::Command, Event: D
 
 fn check<D: DiskPartition>(subject: &Subject<'_, OnDisk<D>>) -> Result<(), Broken> {
     check_records(subject)?;
-    let script = Script::of_all_commands(<Disk as Storage<OnDisk<D>>>::DECLARED.promise, subject)?;
-    check_new_events(subject, &script)?;
-    let cuts = check_declared_keys::<_, Disk>(subject)?;
+    let (script, cuts) = check_declared_keys::<_, Disk>(subject)?;
     for cut in &cuts {
         cut.check_results::<_, Disk>(subject)?;
     }

@@ -6,7 +6,7 @@ use quorate_partitions::{Key, KeyRange, Partition};
 use quorate_testkit::conformance::Broken;
 use quorate_testkit::internal::{attempt, is_same_payload};
 
-use super::outbox::HalfOutbox;
+use super::outbox::{HalfOutbox, check_new_events};
 use super::script::{NO_STEP, Phase, SPLIT_PHASES, Script};
 use super::subject::{Rule, Storage, Subject, start};
 use crate::events::Pending;
@@ -105,10 +105,12 @@ impl<S: Partition> Halves<S> {
             let pending = half.pending(subject)?;
             let outbox = half.outbox(&pending);
             outbox.check_events(half.rule, &phase.events)?;
-            if !K::CLONES_OUTBOX {
+            outbox.check_stable_numbers(&phase.events)?;
+            if K::CLONES_OUTBOX {
+                outbox.check_clone(&phase.events)?;
+            } else {
                 outbox.check_no_foreign_event(half.rule)?;
             }
-            outbox.check_stable_numbers(&phase.events)?;
             half.inherited = pending;
         }
         Ok(Self(halves))
@@ -247,10 +249,12 @@ pub(super) struct Cut {
 }
 
 /// Checks that the commands and queries on one side of a key do not depend on the commands on its
-/// other side. Returns the keys at which the state is to be split.
+/// other side. Returns the run of all commands, and the keys at which the state is to be split.
 pub(super) fn check_declared_keys<S: Partition, K: Storage<S>>(
     subject: &Subject<'_, S>,
-) -> Result<Vec<Cut>, Broken> {
+) -> Result<(Script, Vec<Cut>), Broken> {
+    let all = Script::of_all_commands(K::DECLARED.promise, subject)?;
+    check_new_events(subject, &all)?;
     let neighbours = subject.keys.array_windows();
     let step = neighbours.len().div_ceil(CUTS_MAX);
     let mut cuts = Vec::new();
@@ -271,7 +275,7 @@ pub(super) fn check_declared_keys<S: Partition, K: Storage<S>>(
         });
     }
     let step = cuts.len().div_ceil(SPLIT_CUTS_MAX);
-    Ok(cuts.into_iter().step_by(step).collect())
+    Ok((all, cuts.into_iter().step_by(step).collect()))
 }
 
 impl Cut {

@@ -10,6 +10,7 @@ use crate::events::{Event, Pending};
 
 const DECLARED: &str = "PartitionedOutbox promise 1 (Declared keys)";
 const STABLE: &str = "PartitionedOutbox promise 2 (Stable numbers)";
+const CLONED: &str = "PartitionedOutbox promise 3 (In memory)";
 const RISING: &str = "PartitionedOutbox promise 5 (Rising numbers)";
 
 /// Checks that each command adds only events of its own keys, with rising numbers.
@@ -38,7 +39,7 @@ pub(super) fn check_new_events<S: Partition>(
         })?;
         require(unread.is_none(), WORKLOAD, || {
             format!(
-                "{step} adds an event; implement `PartitionedOutbox`, and call `partition_with_outbox` or `disk_partition_with_outbox`"
+                "{step} adds an event; implement `PartitionedOutbox`, and call `partition_with_outbox`, `disk_partition_with_outbox` or `with_outbox_without_splits`"
             )
         })?;
     }
@@ -102,6 +103,16 @@ impl HalfOutbox<'_> {
         require(self.own(self.pending) == self.own(before), STABLE, || {
             format!(
                 "the events of {} have new numbers, and so would get new idempotency keys",
+                self.name
+            )
+        })
+    }
+
+    /// Checks that a new half in memory has all events from `before` the split.
+    pub(super) fn check_clone(&self, before: &Pending) -> Result<(), Broken> {
+        require(self.pending == before, CLONED, || {
+            format!(
+                "{} lacks events of the other half; `split_off` must keep the outbox, and return a clone of it",
                 self.name
             )
         })

@@ -10,8 +10,6 @@ use quorate_testkit::conformance::Broken;
 use quorate_testkit::internal::{attempt, is_same, require};
 
 use super::halves::{check_declared_keys, check_move_of_all_keys};
-use super::outbox::check_new_events;
-use super::script::Script;
 use super::subject::{Rule, Storage, Subject, start};
 use crate::events::Events;
 use crate::instance::{Instance, Open};
@@ -115,9 +113,7 @@ pub fn all_with_outbox<S: Partition + PartitionedOutbox<S::Command, Event: Debug
 }
 
 fn check<S: Partition>(subject: &Subject<'_, S>) -> Result<(), Broken> {
-    let script = Script::of_all_commands(<Memory as Storage<S>>::DECLARED.promise, subject)?;
-    check_new_events(subject, &script)?;
-    let cuts = check_declared_keys::<S, Memory>(subject)?;
+    let (script, cuts) = check_declared_keys::<S, Memory>(subject)?;
     for cut in &cuts {
         cut.check_results::<S, Memory>(subject)?;
     }
@@ -133,8 +129,8 @@ fn check<S: Partition>(subject: &Subject<'_, S>) -> Result<(), Broken> {
         .try_for_each(|it| check_keys_are_removed(subject, &it.rest))
 }
 
-/// Checks the guarantees that hash partitions need, except those of an outbox. Never calls
-/// `split_off`. The arguments are as for [`partition`](fn@super::partition).
+/// Checks the guarantees that hash partitions need, and so never calls `split_off`. The arguments
+/// are as for [`partition`](fn@super::partition).
 ///
 /// # Errors
 /// The first violated guarantee.
@@ -144,6 +140,20 @@ pub fn without_splits<S: Partition>(
     queries: impl Fn() -> Vec<S::Query>,
 ) -> Result<(), Broken> {
     with_subject(make, Events::ignored(), commands(), &queries, |subject| {
+        check_declared_keys::<S, Memory>(subject).map(drop)
+    })
+}
+
+/// Checks the guarantees like [`without_splits`], and those of the outbox.
+///
+/// # Errors
+/// The first violated guarantee.
+pub fn with_outbox_without_splits<S: Partition + PartitionedOutbox<S::Command, Event: Debug>>(
+    make: impl Fn() -> S + Send + Sync + 'static,
+    commands: impl Fn() -> Vec<S::Command>,
+    queries: impl Fn() -> Vec<S::Query>,
+) -> Result<(), Broken> {
+    with_subject(make, Events::of_outbox(), commands(), &queries, |subject| {
         check_declared_keys::<S, Memory>(subject).map(drop)
     })
 }

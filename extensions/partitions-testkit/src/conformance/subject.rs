@@ -52,7 +52,7 @@ pub(super) trait Storage<S: Partition> {
     const CONTENTS: &'static str;
     /// Whether [`split`](Self::split) accepts a range with an end.
     const MOVES_ANY_RANGE: bool;
-    /// Whether both halves of a split may have all events.
+    /// Whether both halves of a split have all events.
     const CLONES_OUTBOX: bool;
 
     /// Moves the state of the keys in `range` from `whole` to a new instance.

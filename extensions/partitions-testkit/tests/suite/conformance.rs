@@ -204,6 +204,12 @@ fn broken_outbox_is_named() {
         "belongs to the other half",
     );
     assert_found(on_disk_with_outbox, &[stays]);
+    let filtered = (Bug::FiltersEvents, "Outbox promise 3", "a clone");
+    assert_found(in_memory_with_outbox, &[filtered]);
+    assert_found(
+        || partition::with_outbox_without_splits(Shop::default, with_events, queries),
+        &[(Bug::UndeclaredEvent, "Outbox promise 1", "does not declare")],
+    );
 }
 
 #[test]

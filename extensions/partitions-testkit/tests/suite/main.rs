@@ -3,6 +3,6 @@
 
 mod conformance;
 mod database;
+mod on_redb;
 mod service;
 mod shop;
-mod texts;

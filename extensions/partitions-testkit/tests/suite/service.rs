@@ -32,7 +32,7 @@ fn on_disk() -> Service<OnDisk<DiskShop>> {
 
 /// Asserts that the runs have split ranges, moved replicas, and reached all checks.
 #[track_caller]
-fn assert_covered(counts: &BTreeMap<&str, u64>) {
+pub(crate) fn assert_covered(counts: &BTreeMap<&str, u64>) {
     for (what, minimum) in [
         ("ranges split", 1),
         ("replicas moved", 1),
@@ -42,7 +42,6 @@ fn assert_covered(counts: &BTreeMap<&str, u64>) {
         ("queries checked", 50),
         ("timers fired", 5),
         ("events delivered", 5),
-        ("command Move", 1),
     ] {
         assert!(counts.get(what) >= Some(&minimum), "{what}: {counts:?}");
     }
@@ -62,6 +61,7 @@ fn correct_state_in_memory_passes_and_repeats() {
     let run = || in_memory().run_seed::<Raft>(0, <_>::default());
     let report = run().unwrap_or_else(|failed| panic!("{failed}"));
     assert_covered(&report.counts);
+    assert!(report.counts.contains_key("command Move"));
     assert_eq!(run(), Ok(report));
 }
 

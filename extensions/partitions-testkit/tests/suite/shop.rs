@@ -23,6 +23,8 @@ pub(crate) enum Bug {
     KeepsTimers,
     KeepsEvents,
     DuplicatesEvents,
+    /// Gives the upper half in memory only its own events.
+    FiltersEvents,
     RenumbersEvents,
     RemovesAllStock,
     RemovesAllAudit,
@@ -247,7 +249,7 @@ impl Partition for Shop {
     fn split_off(&mut self, at: &[u8]) -> Self {
         let range = KeyRange::starting_at(at);
         let mut moved = self.copy(&range);
-        if !has(Bug::ForgetsEvents) {
+        if !has(Bug::ForgetsEvents) && !has(Bug::FiltersEvents) {
             moved.events.clone_from(&self.events);
         }
         let mut half = Self::default();
