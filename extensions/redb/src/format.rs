@@ -66,7 +66,7 @@ impl Counters {
         })
     }
 
-    pub(crate) fn fields(self) -> [(&'static str, u64); 3] {
+    fn fields(self) -> [(&'static str, u64); 3] {
         [
             ("version", self.version.into()),
             ("bytes", self.bytes),
@@ -299,20 +299,23 @@ impl<'a> Writer<'a> {
     /// Removes the rows of `keys` from all tables.
     pub(crate) fn remove_keys(&mut self, keys: &Interval) -> Result<()> {
         for name in table_names(&self.rows)? {
-            let rows = &mut self.rows;
-            let mut removed = keys.as_keys(&name, |paths| rows.extract_if(paths, |_, _| true))?;
-            for row in &mut removed {
-                let (path, value) = row?;
-                forget(
-                    &mut self.index,
-                    &mut self.counters,
-                    path.value(),
-                    value.value(),
-                )?;
-            }
-            removed.close()?;
+            keys.as_keys(&name, |paths| self.remove_paths(paths))?;
         }
         Ok(())
+    }
+
+    pub(crate) fn remove_paths(&mut self, paths: std::ops::Range<Path<'_>>) -> Result<()> {
+        let mut removed = self.rows.extract_if(paths, |_, _| true)?;
+        for row in &mut removed {
+            let (path, value) = row?;
+            forget(
+                &mut self.index,
+                &mut self.counters,
+                path.value(),
+                value.value(),
+            )?;
+        }
+        Ok(removed.close()?)
     }
 
     /// Stores the counters. Call it before the commit.

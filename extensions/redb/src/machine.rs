@@ -55,9 +55,6 @@ impl<S: State> DiskStateMachine for Redb<S> {
     fn digest_view(&self) -> Result<DigestView> {
         let view = self.view()?;
         Ok(DigestView::new(move |digest| {
-            for (name, value) in Counters::of(&view)?.fields() {
-                digest.add([name.as_bytes(), &value.to_be_bytes()])?;
-            }
             for row in view.open_table(ROWS)?.iter()? {
                 let (path, value) = row?;
                 let (table, key, id) = path.value();

@@ -3,7 +3,7 @@
 use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{LogTime, Payload};
@@ -231,8 +231,39 @@ impl<S: State> Rows<'_, S> {
         let key = key.as_ref();
         let event = encode("events", key, event)?;
         let writer = self.writer_of(key)?;
-        let sequence = writer.counters.last_event + 1;
+        let sequence = writer.counters.last_event.checked_add(1);
+        let sequence = sequence.ok_or("the events have used all sequence numbers")?;
         writer.insert((EVENTS, key, &sequence.to_be_bytes()), &event)
+    }
+
+    /// Removes the undelivered events of `key` up to and including the sequence number `last`. Use
+    /// it for the acknowledgements in the log of an earlier program.
+    pub fn remove_events(&mut self, key: impl AsRef<[u8]>, last: u64) -> Result<()> {
+        let key = key.as_ref();
+        let ids = Interval::of(
+            Bound::<[u8; 0]>::Unbounded,
+            Bound::Included(last.to_be_bytes()),
+        );
+        let writer = self.writer_of(key)?;
+        ids.as_ids(EVENTS, key, |paths| writer.remove_paths(paths))
+    }
+
+    /// Makes `last + 1` the sequence number of the next event. The conversion or the import of a
+    /// state with an outbox must call this before each event, and at the end with the last number
+    /// that the outbox has used. A receiver would otherwise drop new events as duplicates.
+    pub fn continue_events_after(&mut self, last: u64) -> Result<()> {
+        if let Scope::Keys(..) = self.scope {
+            return Err("only a conversion or an import may number the events".into());
+        }
+        let used = &mut self.writer()?.counters.last_event;
+        if last < *used {
+            return Err(format!(
+                "the events cannot continue after {last}, because {used} is used; add them in order"
+            )
+            .into());
+        }
+        *used = last;
+        Ok(())
     }
 
     /// Returns the number of undelivered events of `key`, but at most `count_max`. The outbox grows

@@ -125,6 +125,7 @@ pub struct EarlierDatabase<S: State> {
     pub file: &'static str,
     /// The name of the table with the node's records, from `u32` to `&[u8]`.
     pub records: &'static str,
-    /// Copies all other tables into the new rows, and returns the version of these rows.
+    /// Copies all other tables into the new rows, and returns the version of these rows. Keep the
+    /// numbers of an outbox with [`Rows::continue_events_after`].
     pub convert: fn(&ReadTransaction, &mut Rows<'_, S>) -> Result<u32>,
 }

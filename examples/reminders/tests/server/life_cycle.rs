@@ -19,8 +19,10 @@ fn life_cycle(engine: &str) {
     let forged = json!({ "quorate-redb": { "Acknowledge": 99 } });
     let refused = cluster.post(3, "commands", None, &forged);
     assert_eq!(refused["error"]["code"], "invalid_json");
-    let refused = cluster.operate(3, &format!("call {forged}")).unwrap_err();
-    assert!(refused.contains("expected `Add`"), "{refused}");
+    let forged = cluster.post(3, "commands", None, &json!({ "Delivered": 99 }));
+    assert_eq!(forged["error"]["code"], "internal_command");
+    let forged = cluster.operate(3, "call Release").unwrap_err();
+    assert!(forged.contains("internal"), "{forged}");
 
     cluster.members.kill_all();
     (1..=3).for_each(|id| cluster.start(id, ""));

@@ -1,5 +1,6 @@
 //! The same state in a single group and in partitions.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use quorate::client::InProcess;
@@ -105,6 +106,28 @@ async fn split_keeps_rows_and_events_and_fires_each_timer_once() -> Result<()> {
         }
         assert_eq!(undelivered().await?, Ok(5), "{key}");
         assert_eq!(partitions.query(Query::Sum(key.to_owned())).await?, Ok(5));
+    }
+
+    let (sender, mut received) = mpsc::channel(9);
+    for (partitions, _) in &hosts {
+        let partitions = partitions.clone();
+        let sender = sender.clone();
+        tokio::spawn(async move { partitions.deliver_outbox(|it| sender.send(it)).await });
+    }
+    let mut seen = BTreeSet::new();
+    let mut events = BTreeMap::<_, Vec<u8>>::new();
+    while seen.len() < 5 * keys.len() {
+        let delivery = timeout(TIMEOUT, received.recv()).await?.unwrap();
+        if seen.insert(delivery.idempotency_key) {
+            let event = delivery.event;
+            events.entry(event.key).or_default().push(event.value);
+        }
+    }
+    assert!(events.keys().eq(keys.map(str::as_bytes)));
+    for mut values in events.into_values() {
+        // Under load, a timer may be overdue when it is set.
+        values[1..].sort_unstable();
+        assert_eq!(values, [0, 1, 2, 3, 4]);
     }
     for (partitions, host) in hosts {
         partitions.shutdown().await;

@@ -7,6 +7,7 @@ use quorate_node::DiskQueryable;
 use quorate_testkit::conformance;
 
 use super::*;
+use crate::rows::Scope;
 
 #[test]
 fn state_passes_conformance_suite() {
@@ -123,4 +124,16 @@ fn migration_converts_each_key_once_also_in_copy() {
     assert_ne!(skipping.digest(), state.digest());
     assert_eq!(total_at(&skipping, 3), 60_000);
     assert_eq!(skipping.digest(), state.digest());
+}
+
+#[test]
+fn numbers_of_events_never_fall_and_commands_cannot_set_them() -> Result<()> {
+    Temporary::<Accounts>::new().commit(0, |rows| {
+        rows.continue_events_after(7)?;
+        rows.emit("ann", &0)?;
+        assert!(rows.continue_events_after(7).is_err());
+        let rows = rows.within(Scope::of(["ann"], ""));
+        assert!(rows.continue_events_after(9).is_err());
+        Ok(Vec::new())
+    })
 }
