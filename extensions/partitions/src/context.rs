@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockWriteGuard, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -24,6 +24,7 @@ use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::map_group::MAP_GROUP;
 use crate::map_replica::MapReplica;
+use crate::origins::NumbersIn;
 use crate::replica_manager::Shards;
 use crate::retry::Attempts;
 use crate::routed::Request;
@@ -63,6 +64,8 @@ pub(crate) struct HostContext {
     pub(crate) disk: Option<HostDisk>,
     /// The states of partitions that this host keeps for backups in progress.
     pub(crate) exports: Exports,
+    /// Set once this host delivers events, because only the deliverer can name their keys.
+    pub(crate) numbers_in: OnceLock<NumbersIn>,
     /// The source of this host's shards. The replica manager owns it, because it locks a directory.
     pub(crate) shards: Weak<dyn Shards>,
 }

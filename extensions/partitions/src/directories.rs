@@ -33,7 +33,7 @@ use crate::image::Spool;
 use crate::key::KeyRange;
 use crate::shard::backend::{Disk, EncodedPage, Migration, PageError};
 use crate::shard::database;
-use crate::shard::events::numbers_of;
+use crate::shard::events::{Numbers, numbers_of};
 use crate::shard::factory::Factory;
 use crate::shard::request::encode_with_header;
 use crate::span::Span;
@@ -154,16 +154,17 @@ impl<D: DiskPartition> Directories<D> {
         Ok(scratch)
     }
 
-    /// Writes the pages of `range` to a temporary file, within `claim`. Also returns the highest
-    /// version that a page needs.
+    /// Writes the pages of `range` to a temporary file, within `claim`, and checks that they have
+    /// the pending events. Also returns the highest version that a page needs, which is at least the
+    /// database's `version`.
     fn spool_pages(
         &self,
         database: &D,
+        mut version: u32,
         range: KeyRange,
         bytes_max: usize,
         mut claim: Claim,
     ) -> Result<(Spool, u32), Failure> {
-        let mut version = 0;
         let pages = pages_of(database, range, bytes_max).map(|page| {
             let page = page?;
             self.lock.share()?; // a shutdown must not wait for the remaining pages
@@ -172,12 +173,23 @@ impl<D: DiskPartition> Directories<D> {
             Ok::<_, Failure>(page.command)
         });
         let spool = Spool::in_file(self.temporary_file()?, pages)?;
+        let pending = D::OUTBOX.map_or(Ok(None), |outbox| (outbox.pending)(database))?;
+        self.check_has_events(&spool, version, pending)?;
         Ok((spool, version))
     }
 
-    /// Fails unless the pages in `spool` bring the event `oldest` into a new database. A single group
-    /// never calls `copy_range`, so nothing has shown yet that its pages carry events.
-    fn check_has_event(&self, spool: &Spool, version: u32, oldest: u64) -> Result<(), Failure> {
+    /// Fails unless the pages in `spool` bring the oldest and the newest of the `pending` events into
+    /// a new database.
+    fn check_has_events(
+        &self,
+        spool: &Spool,
+        version: u32,
+        pending: Numbers,
+    ) -> Result<(), Failure> {
+        let Some(pending) = pending else {
+            return Ok(());
+        };
+        let mut missing = BTreeSet::from([*pending.start(), *pending.end()]);
         let scratch = self.create_scratch()?;
         let state = self.open_state(&scratch.0)?;
         let database = database::of(&state)?;
@@ -196,13 +208,16 @@ impl<D: DiskPartition> Directories<D> {
                 LogTime::ZERO,
                 decode_page::<D>(spool.chunk(number)?)?,
             )?;
-            if numbers_of(&state)?.is_some_and(|events| *events.start() == oldest) {
-                return Ok(());
+            if let Some(events) = numbers_of(&state)? {
+                missing.retain(|end| end != events.start() && end != events.end());
+            }
+            if missing.is_empty() {
+                break;
             }
         }
-        Err(Failure(format!(
-            "no page has event {oldest} of the outbox; let `copy_range` return the pending events of its keys, with their numbers"
-        )))
+        missing.first().map_or(Ok(()), |sequence| Err(Failure(format!(
+            "no page has event {sequence} of the outbox; unless a split is moving it, let `copy_range` return the pending events of its keys, with their numbers"
+        ))))
     }
 
     /// Renames the directory of `group`, if it exists. Data is not deleted: with wrong log files,
@@ -299,6 +314,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         &self,
         state: &Path,
         export: ExportFn,
+        version: u32,
         range: KeyRange,
         bytes_max: usize,
     ) -> Result<(Spool, u32), Failure> {
@@ -310,7 +326,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         create_private(&directory)?;
         export(&directory)?;
         let copy = (self.open)(&directory).map_err(failure)?;
-        self.spool_pages(&copy, range, bytes_max, claim)
+        self.spool_pages(&copy, version, range, bytes_max, claim)
     }
 
     fn spool_snapshot(
@@ -324,12 +340,7 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         let database = database::of(&self.open_state(&scratch.0)?)?;
         database.replace(Index::ZERO, version, from, Records::new())?;
         let claim = self.disk.claim_copy_of(&scratch.0)?;
-        let state = database.view();
-        let (spool, needed) = self.spool_pages(&state, KeyRange::all(), bytes_max, claim)?;
-        if let Some(events) = numbers_of(&state)? {
-            self.check_has_event(&spool, version.max(needed), *events.start())?;
-        }
-        Ok((spool, needed))
+        self.spool_pages(&database.view(), version, KeyRange::all(), bytes_max, claim)
     }
 
     fn temporary_file(&self) -> io::Result<File> {

@@ -22,7 +22,7 @@ use crate::partition::Partition;
 use crate::routed::{Command, KeyedCommand, OnceCommand, Query, Request};
 use crate::router::{Router, Sender};
 use crate::shard::Shard;
-use crate::shard::contents::AnyShard;
+use crate::shard::contents::{AnyShard, GroupIdentity};
 use crate::shard::request::{Reply, encoded};
 use crate::shard::size::Size;
 
@@ -46,6 +46,8 @@ pub(crate) trait PartitionType: Send + Sync {
 
     /// Returns [`Partition::IS_TABLE`].
     fn is_table(&self) -> bool;
+
+    fn has_outbox(&self) -> bool;
 
     /// Returns the schema of the types that remote clients exchange.
     fn client_schema(&self) -> ClientSchema;
@@ -98,6 +100,10 @@ impl<S: Partition> PartitionType for Typed<S> {
 
     fn is_table(&self) -> bool {
         S::IS_TABLE
+    }
+
+    fn has_outbox(&self) -> bool {
+        S::OUTBOX.is_some()
     }
 
     fn client_schema(&self) -> ClientSchema {
@@ -222,6 +228,14 @@ impl ShardHandle {
         self.node
             .read_erased_internal(level, move |state| read(partition_type.shard(state)))
             .await
+    }
+
+    /// Returns the identity of this replica's group.
+    pub(crate) fn identity(&self, context: &HostContext) -> GroupIdentity {
+        GroupIdentity {
+            id: self.node.cluster_id(),
+            can_inherit: context.latest.can_inherit(),
+        }
     }
 
     /// Returns the approximate size of the replica's state in bytes. Needs no leader.

@@ -6,6 +6,7 @@
 //! those keys, the export waits until the new group serves them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quorate_consensus_api::{GroupId, NodeId};
@@ -168,12 +169,14 @@ impl Sizes {
                 image.span
             )));
         }
+        let inheritance: Vec<_> = inheritance
+            .into_parts(self.chunk_bytes, self.capacity)
+            .collect();
         Ok(Exported {
             image,
             spool,
-            inheritance: inheritance
-                .into_parts(self.chunk_bytes, self.capacity)
-                .collect(),
+            has_unread_records: (!inheritance.is_empty()).into(),
+            inheritance,
             _permit: permit,
         })
     }
@@ -212,12 +215,12 @@ impl Procedure for BeginExport {
         let replica = router.replica_with_leader(group)?;
         let permit = reserve(router)?;
         let sizes = Sizes::of(router, &replica);
-        let own = replica.cluster_id();
+        let identity = replica.identity(context);
         let failed = move |failure| {
             Error::unavailable(format!("group {group} cannot be exported: {failure}"))
         };
         let exportable = replica
-            .read(move |shard| shard.image(sizes.chunk_bytes, own))
+            .read(move |shard| shard.image(sizes.chunk_bytes, identity))
             .await?
             .map_err(failed)?;
         let Exportable { image, inheritance } = exportable
@@ -250,10 +253,9 @@ impl Procedure for ReadInherited {
         reason = "it reads like the other implementations"
     )]
     async fn serve(self, router: &Router) -> Result<Option<Inherited>, Error> {
-        Ok(exported(router, self.id)?
-            .inheritance
-            .get(self.number)
-            .cloned())
+        let exported = exported(router, self.id)?;
+        exported.has_unread_records.store(false, Ordering::Relaxed);
+        Ok(exported.inheritance.get(self.number).cloned())
     }
 }
 
@@ -274,6 +276,11 @@ impl Procedure for ReadExport {
         let exported = exported(router, self.id)?;
         if exported.image.checksum != self.checksum {
             return Err(gone(router));
+        }
+        if exported.has_unread_records.load(Ordering::Relaxed) {
+            return Err(Error::refused(
+                "this client would omit the idempotency keys of commands and events; upgrade it to 0.1.4 or later",
+            ));
         }
         let chunk = router
             .context

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -197,6 +197,8 @@ pub(crate) struct Exported {
     pub(crate) spool: Spool,
     /// The records that belong to the image.
     pub(crate) inheritance: Vec<Inherited>,
+    /// True while the reader has not asked for these records, and there are some.
+    pub(crate) has_unread_records: AtomicBool,
     /// The image's share of `EXPORTS_MAX`.
     pub(crate) _permit: OwnedSemaphorePermit,
 }

@@ -189,7 +189,9 @@ pub(crate) async fn open(router: &Router, id: u64, span: &Span) -> Result<bool, 
     let skip = |map: Arc<Map>| async move {
         check_hosts(router)?;
         let group = group_of(&map, span)?;
-        origins::bound(router, &map, group).await?;
+        if let Some(received) = origins::received(router, &map, group).await? {
+            origins::bound(router, group, received).await?;
+        }
         router
             .send_step(group, &ShardStep::SkipIndexes(Index::ZERO))
             .await

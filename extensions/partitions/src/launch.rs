@@ -2,7 +2,7 @@
 //! so the tasks are compiled in this crate.
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use quorate_consensus_api::StartError;
 use quorate_node::Host;
@@ -115,6 +115,7 @@ impl Launch {
             is_stopped: AtomicBool::new(false),
             disk,
             exports: Exports::default(),
+            numbers_in: OnceLock::new(),
             shards: Arc::downgrade(&shards),
         });
         let router = Arc::new(Router::new(context.clone()));

@@ -173,7 +173,7 @@ impl<S: Partition> Factory<S> {
         chunk_bytes: usize,
     ) -> Result<Converted, BackupError> {
         read_backup_state(&ServiceSignature::of::<S>(), backup, |prefix, data| {
-            let (spool, needed) = match self {
+            let (spool, version) = match self {
                 Self::Disk(disk) => disk.spool_snapshot(prefix.version, data, chunk_bytes)?,
                 Self::Memory(_) if prefix.is_on_disk => {
                     let cause = "the backup holds a database, and the cluster holds partitions in memory; start the hosts with the state on disk";
@@ -183,15 +183,19 @@ impl<S: Partition> Factory<S> {
                     let mut snapshot = Vec::new();
                     data.read_to_end(&mut snapshot)?;
                     empty().restore_at(prefix.version, &mut &snapshot[..])?;
-                    (Spool::in_memory(divide(&snapshot.into(), chunk_bytes)), 0)
+                    (
+                        Spool::in_memory(divide(&snapshot.into(), chunk_bytes)),
+                        prefix.version,
+                    )
                 }
             };
             let origins = with_own(prefix.event_origins, prefix.cluster);
             Ok(Converted {
                 spool,
-                version: prefix.version.max(needed),
+                version,
                 inheritance: Inheritance {
                     origins: S::OUTBOX.is_some().then_some(origins),
+                    copied: Vec::new(),
                     keys: prefix.keys,
                 },
             })

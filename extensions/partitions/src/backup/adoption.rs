@@ -106,6 +106,7 @@ impl PartitionsAdmin {
         index: Index,
     ) -> Result<(), crate::Error> {
         let image = &export.image;
+        let inherited = self.inheritance_of(export).await?;
         let mut loader = target.loader(image, target.check_format().await?);
         for number in 0..image.chunks {
             let export = export.clone();
@@ -113,7 +114,6 @@ impl PartitionsAdmin {
             loader.write(chunk.await?).await?;
         }
         loader.finish().await?;
-        let inherited = self.inheritance_of(export).await?;
         for part in inherited.into_iter().chain([Inherited::Index(index)]) {
             target.inherit(image.span.clone(), part).await?;
         }

@@ -73,7 +73,8 @@ impl<S: Partition> Partitions<S> {
     ///
     /// # Errors
     /// [`Error::Refused`] for hash partitions, and if the split was abandoned because a key on disk
-    /// is too large, a host lacks disk space, or an upgrade has begun. [`Error::Unavailable`] while
+    /// is too large, a host lacks disk space, an upgrade has begun, or events would be lost.
+    /// [`Error::Unavailable`] while
     /// the range is being split at another key, or if any of its hosts does not respond within
     /// [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half
     /// would have fewer voters than before. Other errors as for [`run`](Self::run).
@@ -100,7 +101,7 @@ impl<S: Partition> Partitions<S> {
             return Ok(());
         }
         Err(Error::refused(format!(
-            "the split at {at} was abandoned, and the range serves as before; the log of the range's leader names the key to shrink or delete, or the host that needs more disk space or an upgrade"
+            "the split at {at} was abandoned, and the range serves as before; the log of the range's leader names the key to shrink or delete, the host that needs more disk space or an upgrade, or the method that would lose events"
         )))
     }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, OnceLock};
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_consensus_api::{GroupId, Index};
 use quorate_lock::{ignore_poison, lock};
@@ -21,8 +22,9 @@ use crate::map::placement::Stage;
 use crate::partition::Partition;
 use crate::partitioned_outbox::PartitionedOutbox;
 use crate::shard::Shard;
-use crate::shard::events::{OutboxRead, token_of};
+use crate::shard::events::{Acknowledged, Numbers, OutboxRead, token_of};
 use crate::shard::request::ShardCommand;
+use crate::span::Span;
 use crate::timer::cancel_on;
 
 impl<S: Partition + PartitionedOutbox<S::Command>> Partitions<S> {
@@ -51,6 +53,7 @@ impl<S: Partition + PartitionedOutbox<S::Command>> Partitions<S> {
             );
         }
         let context = self.context();
+        context.numbers_in.get_or_init(|| numbers_in::<S>);
         let deliver = Mutex::new(deliver);
         let mut groups = BTreeSet::new();
         let mut deliverers = FuturesUnordered::new();
@@ -89,6 +92,21 @@ impl<S: Partition + PartitionedOutbox<S::Command>> Partitions<S> {
     }
 }
 
+/// See [`NumbersIn`](crate::origins::NumbersIn).
+fn numbers_in<S>(replica: ShardHandle, span: Span) -> BoxFuture<'static, Result<Numbers, Error>>
+where
+    S: Partition + PartitionedOutbox<S::Command>,
+{
+    Box::pin(async move {
+        let node = replica.typed::<S>();
+        let read = move |shard: &Shard<S>| shard.numbers_in(&span);
+        let numbers = node
+            .read_internal(ReadLevel::AtLeast(Index::ZERO), read)
+            .await?;
+        numbers.map_err(|failure| Error::unavailable(failure.0))
+    })
+}
+
 /// Delivers the events of `replica` until it stops. Returns `group`.
 async fn deliver_group<S, F, E>(
     group: GroupId,
@@ -103,7 +121,7 @@ where
     loop {
         let source = ShardOutbox {
             node: replica.clone().typed::<S>(),
-            skipped_indexes: OnceLock::new(),
+            epoch: OnceLock::new(),
             outdated: Notify::new(),
         };
         let delivering = deliver_from(&replica, &source, |delivery| (*lock(deliver))(delivery));
@@ -116,11 +134,11 @@ where
     }
 }
 
-/// The outbox of a local replica, until an import replaces its events.
+/// The outbox of a local replica, for one epoch of its numbers.
 struct ShardOutbox<S: Partition> {
     node: Node<Shard<S>>,
-    /// The shard's skipped indexes at the first read.
-    skipped_indexes: OnceLock<u64>,
+    /// The epoch at the first read.
+    epoch: OnceLock<u64>,
     /// Notified when the deliverer must forget its progress.
     outdated: Notify,
 }
@@ -131,19 +149,20 @@ impl<S: Partition + PartitionedOutbox<S::Command>> ShardOutbox<S> {
         &self,
         count_max: usize,
     ) -> Result<(Option<u64>, PendingEvents<S::Event>), String> {
-        let read = move |shard: &Shard<S>| shard.read_outbox(count_max);
+        let own = self.node.cluster_id();
+        let read = move |shard: &Shard<S>| shard.read_outbox(count_max, own);
         let read = self
             .node
             .read_internal(ReadLevel::AtLeast(Index::ZERO), read);
         match read.await.map_err(|error| error.to_string())?? {
             OutboxRead::Read {
-                skipped_indexes,
+                epoch,
                 oldest,
                 pending,
-            } if *self.skipped_indexes.get_or_init(|| skipped_indexes) == skipped_indexes => {
+            } if *self.epoch.get_or_init(|| epoch) == epoch => {
                 return Ok((oldest, pending));
             }
-            OutboxRead::NotServed if self.skipped_indexes.get().is_none() => {
+            OutboxRead::NotServed if self.epoch.get().is_none() => {
                 let (events, origins) = (Vec::new(), Vec::new());
                 return Ok((None, PendingEvents { events, origins }));
             }
@@ -176,8 +195,11 @@ impl<S: Partition + PartitionedOutbox<S::Command>> OutboxSource for ShardOutbox<
     }
 
     async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
-        let skipped_indexes = self.skipped_indexes.get().copied().unwrap_or_default();
-        let command = ShardCommand::of_acknowledgement(skipped_indexes, S::acknowledge(sequence));
+        let epoch = self.epoch.get().copied().unwrap_or_default();
+        let command = ShardCommand::of_acknowledgement(
+            Acknowledged { epoch, sequence },
+            S::acknowledge(sequence),
+        );
         let written = self.node.propose_internal(command).await;
         let token = token_of(&written.map_err(|error| error.to_string())?.1);
         match token {

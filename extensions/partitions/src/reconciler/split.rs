@@ -3,7 +3,9 @@
 //! The old group drops the state of the keys from the split key on only once the new group has it.
 //! So this *upper half* is in a group's log at all times.
 //!
-//! A split on disk is *abandoned* if a page cannot be encoded, if a host has no disk space for the
+//! A split in memory is *abandoned* at the seal, if `split_off` changes the pending events.
+//!
+//! A split on disk is abandoned if a page cannot be encoded or lacks events, if a host has no disk space for the
 //! upper half, or if the sender is upgraded before the other hosts: the new group declines the
 //! upper half, the old group unseals it, and the map drops the new group. Routers also try the new
 //! group, so the old group must not unseal while the new group may still open.
@@ -35,7 +37,7 @@ use crate::reconciler::take_step;
 use crate::room::{self, CheckRoom};
 use crate::router::Router;
 use crate::shard::backend::{EncodedPage, Migration, PageError};
-use crate::shard::contents::{AnyShard, Contents, Source};
+use crate::shard::contents::{AnyShard, Contents, OUTBOX_NOT_CLONED, Source};
 use crate::shard::import::ImportStep;
 use crate::shard::transfer::{Manifest, Progress, ShardStep, chunk_capacity};
 use crate::span::Span;
@@ -108,6 +110,9 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
             .on_hosts_of(router, new_group)
             .await
     };
+    if !is_sealed && context.partition_type.has_outbox() && context.latest.can_inherit() {
+        take_step(context, group, ShardStep::TrackEvents).await?;
+    }
     let has_opened = match take_step(context, group, ShardStep::Seal { at, to: new_group }).await? {
         Progress::Sealed => {
             let transfer = Transfer {
@@ -128,6 +133,10 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
                 }
                 Err(error) => return Err(error.into()),
             }
+        }
+        Progress::Abandoned if !is_on_disk => {
+            tracing::warn!("the split of group {group} is abandoned: {OUTBOX_NOT_CLONED}");
+            false
         }
         // An earlier attempt has ended the split, and only its report to the map is missing.
         progress => progress != Progress::Abandoned,
@@ -260,15 +269,14 @@ impl Transfer<'_> {
         let source = self.source;
         let span = self.span.clone();
         let chunk_bytes = self.chunk_bytes();
-        let own = self.replica.cluster_id();
-        let can_inherit = self.router.context.latest.can_inherit();
+        let identity = self.replica.identity(&self.router.context);
         let (contents, inheritance, skipped, import) = self
             .replica
             .read_at(LOCAL, move |shard| {
                 let contents = shard.contents(source, &span, chunk_bytes);
                 (
                     contents,
-                    shard.inheritance(own, can_inherit),
+                    shard.inheritance(source, identity),
                     shard.skipped_indexes(),
                     shard.splitting_import(),
                 )
@@ -333,13 +341,35 @@ impl Transfer<'_> {
             None => self.send_pages(version).await?,
         };
         if progress == Some(Progress::Received) {
-            let map = self.router.context.latest.get();
-            progress = origins::bound(self.router, &map, self.new_group).await?;
+            progress = self.bound_origins().await?;
         }
         if progress == Some(Progress::Done) {
             return Ok(());
         }
         Err(Error::unavailable(format!("group {} has not opened", self.new_group)).into())
+    }
+
+    /// Opens the new group, which has all keys, unless their pages have lacked events.
+    async fn bound_origins(&self) -> Result<Option<Progress>, TransferError> {
+        let Self {
+            router,
+            replica,
+            new_group,
+            ..
+        } = *self;
+        let map = router.context.latest.get();
+        let Some(received) = origins::received(router, &map, new_group).await? else {
+            return Ok(None);
+        };
+        // A recovery cannot be abandoned, and a state in memory was checked at the seal.
+        if matches!(self.source, Source::SealedFor(_))
+            && router.context.disk.is_some()
+            && !mutated("reconciler/pages-trusted")
+            && let Some(loss) = origins::find_loss(router, replica, self.span, &received).await?
+        {
+            return Err(TransferError::Impossible(loss));
+        }
+        Ok(Some(origins::bound(router, new_group, received).await?))
     }
 
     /// Sends a state in memory. Returns the response of a new group that has all keys.

@@ -75,8 +75,8 @@ impl<S: Partition> Applying<'_, S> {
             }
             CommandKind::ExactlyOnce(id, command) => self.apply_once(id, command, bytes),
             CommandKind::Keyed(header, command) => self.apply_keyed(header, command, bytes),
-            CommandKind::Acknowledgement(skipped, command) => {
-                self.acknowledge(skipped, command, bytes)
+            CommandKind::Acknowledgement(header, command) => {
+                self.acknowledge(header, command, bytes)
             }
             CommandKind::Step(step) => {
                 self.usage.count_replacement();

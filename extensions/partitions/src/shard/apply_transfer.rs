@@ -18,7 +18,8 @@ impl<S: Partition> Applying<'_, S> {
         match step {
             ShardStep::Mark | ShardStep::Require(_) => {}
             ShardStep::Open(span) => _ = self.metadata.span.get_or_insert(span),
-            ShardStep::Seal { at, to } => return Ok(self.seal(&at, to)),
+            ShardStep::Seal { at, to } => return self.seal(&at, to),
+            ShardStep::TrackEvents => self.metadata.events.set_known(),
             ShardStep::Release(group) => self.release(group)?,
             // An open group has all its keys, so these steps are duplicates or late.
             ShardStep::Take { .. }
@@ -86,11 +87,11 @@ impl<S: Partition> Applying<'_, S> {
     }
 
     /// Stops serving the keys from `at` on, and keeps their state for the group `to`.
-    fn seal(&mut self, at: &Key, to: GroupId) -> Progress {
-        let Some(span) = &self.metadata.span else {
-            return Progress::Refused("the group has not opened".to_owned());
+    fn seal(&mut self, at: &Key, to: GroupId) -> Result<Progress, Failure> {
+        let Some(span) = self.metadata.span.clone() else {
+            return Ok(Progress::Refused("the group has not opened".to_owned()));
         };
-        match (span.cut(at), self.metadata.outgoing) {
+        Ok(match (span.cut(at), self.metadata.outgoing) {
             (_, Some(group)) if group == to => Progress::Sealed,
             _ if self.metadata.has_abandoned(to) => Progress::Abandoned,
             // Only the abandonment of this split could have extended the range, so this split is
@@ -103,16 +104,18 @@ impl<S: Partition> Applying<'_, S> {
                 Progress::Refused("an import is in progress".to_owned())
             }
             (Some((lower, _)), None) => {
-                self.user.seal(at);
-                self.keep_stranded_events();
+                if !self.seal_with_events(&span, at)? {
+                    self.metadata.events.abandoned = Some(to);
+                    return Ok(Progress::Abandoned);
+                }
                 self.metadata.outgoing = Some(to);
                 if mutated("shard/sealed-keys-served") {
-                    return Progress::Sealed;
+                    return Ok(Progress::Sealed);
                 }
                 self.metadata.span = Some(lower);
                 Progress::Sealed
             }
-        }
+        })
     }
 
     /// Drops the keys that are sealed for `group`, if there are any.

@@ -56,11 +56,13 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
     fn export_with(&self, state: &S, version: u32, records: Records) -> Result<ExportFn, Failure>;
 
     /// Runs `export`, and writes the pages of `range` in the copy to a temporary file. Also returns
-    /// the highest version that a page needs. `state` is the directory of the exported state.
+    /// the highest version that a page needs, which is at least the agreed `version`. `state` is the
+    /// directory of the exported state.
     fn spool(
         &self,
         state: &Path,
         export: ExportFn,
+        version: u32,
         range: KeyRange,
         bytes_max: usize,
     ) -> Result<(Spool, u32), Failure>;

@@ -13,7 +13,7 @@ use crate::impediment::Impediment;
 use crate::key::{Key, KeyRange};
 use crate::partition::Partition;
 use crate::shard::backend::{EncodedPage, Migration, PageError};
-use crate::shard::events::Numbers;
+use crate::shard::events::{Copied, Numbers, numbers_of};
 use crate::shard::import::Import;
 use crate::shard::inheritance::Inheritance;
 use crate::shard::metadata::Metadata;
@@ -21,6 +21,9 @@ use crate::shard::responses::Responses;
 use crate::shard::size::{self, Size};
 use crate::shard::{Shard, Storage};
 use crate::span::Span;
+
+/// The reason why a state in memory with pending events cannot be divided.
+pub(crate) const OUTBOX_NOT_CLONED: &str = "`split_off` has changed the pending events; let it keep the `OutboxQueue`, and give the upper half a clone";
 
 /// Blocking work that no longer needs the shard.
 pub(crate) struct Deferred<T>(Box<dyn FnOnce() -> Result<T, Failure> + Send>);
@@ -54,6 +57,14 @@ pub(crate) struct Contents {
     /// The snapshot of a state in memory, in chunks. A state on disk is read with
     /// [`AnyShard::page`].
     pub(crate) snapshot: Option<Deferred<Vec<Bytes>>>,
+}
+
+/// What a host knows about a shard's group, and the shard does not.
+#[derive(Clone, Copy)]
+pub(crate) struct GroupIdentity {
+    pub(crate) id: Option<ClusterId>,
+    /// Whether the host's map says that all hosts know the steps that pass records to a new group.
+    pub(crate) can_inherit: bool,
 }
 
 /// The state of a shard at one position of its log, for a backup.
@@ -135,13 +146,11 @@ pub(crate) trait AnyShard {
         chunk_bytes: usize,
     ) -> Result<Contents, Failure>;
 
-    /// Returns the records for a new group, if this group has the ID `own`. Unless `can_inherit` is
-    /// set, they are empty if they do not prove that all hosts know them.
-    fn inheritance(
-        &self,
-        own: Option<ClusterId>,
-        can_inherit: bool,
-    ) -> Result<Inheritance, Failure>;
+    /// Returns the records for a new group that gets the keys of `source`.
+    fn inheritance(&self, source: Source, of: GroupIdentity) -> Result<Inheritance, Failure>;
+
+    /// Returns the numbers of all events in the state.
+    fn pending_events(&self) -> Result<Numbers, Failure>;
 
     /// Returns the numbers of the received events, if the shard needs them before it serves.
     fn received_events(&self) -> Result<Option<Numbers>, Failure>;
@@ -159,12 +168,8 @@ pub(crate) trait AnyShard {
     fn migrate(&self, migration: Migration, bytes_max: usize) -> Deferred<Vec<EncodedPage>>;
 
     /// Takes a consistent view of the served keys, and returns the work that writes their image.
-    /// Returns `None` if the shard serves no keys. `own` is the ID of this group.
-    fn image(
-        &self,
-        chunk_bytes: usize,
-        own: Option<ClusterId>,
-    ) -> Result<Option<Exportable>, Failure>;
+    /// Returns `None` if the shard serves no keys.
+    fn image(&self, chunk_bytes: usize, of: GroupIdentity) -> Result<Option<Exportable>, Failure>;
 
     /// Returns the work that checks whether the state of `span` is that of a new partition.
     fn is_empty(&self, span: &Span) -> Deferred<bool>;
@@ -270,24 +275,29 @@ impl<S: Partition> AnyShard for Shard<S> {
         })
     }
 
-    fn inheritance(
-        &self,
-        own: Option<ClusterId>,
-        can_inherit: bool,
-    ) -> Result<Inheritance, Failure> {
-        let of = |metadata: &Metadata, keys: &Keys| {
-            let mut inheritance = inheritance_of::<S>(metadata, keys, own);
-            inheritance
-                .origins
-                .take_if(|_| !can_inherit && !metadata.events.is_used());
-            Ok(inheritance)
-        };
-        match &self.storage {
-            Storage::Memory(memory) => of(&self.metadata, &memory.keys),
+    fn inheritance(&self, source: Source, of: GroupIdentity) -> Result<Inheritance, Failure> {
+        let memory = match &self.storage {
+            Storage::Memory(memory) => memory,
             Storage::Disk(view) => {
-                view.between_commits(|state, _| of(&state.metadata, &state.keys))
+                return view.between_commits(|own, _| {
+                    Ok(inheritance_of::<S>(&own.metadata, &own.keys, of))
+                });
             }
+        };
+        let mut inheritance = inheritance_of::<S>(&self.metadata, &memory.keys, of);
+        // A survivor may have missed a split, which has copied its events to other groups.
+        if let (Source::Survivor, Some(Span::Range(keys)), Some(_)) =
+            (source, &self.metadata.span, &inheritance.origins)
+            && let Some(pending) = numbers_of(&self.state)?
+        {
+            let (last, keys) = (*pending.end(), keys.clone());
+            inheritance.copied.push(Copied { last, keys });
         }
+        Ok(inheritance)
+    }
+
+    fn pending_events(&self) -> Result<Numbers, Failure> {
+        numbers_of(&self.state)
     }
 
     fn received_events(&self) -> Result<Option<Numbers>, Failure> {
@@ -333,11 +343,7 @@ impl<S: Partition> AnyShard for Shard<S> {
         })
     }
 
-    fn image(
-        &self,
-        chunk_bytes: usize,
-        own: Option<ClusterId>,
-    ) -> Result<Option<Exportable>, Failure> {
+    fn image(&self, chunk_bytes: usize, of: GroupIdentity) -> Result<Option<Exportable>, Failure> {
         let view = match &self.storage {
             Storage::Disk(view) => view,
             Storage::Memory(memory) => {
@@ -350,7 +356,8 @@ impl<S: Partition> AnyShard for Shard<S> {
                     let spool = Spool::in_memory(chunks_of(snapshot, chunk_bytes)?);
                     Ok((spool.image(span, version), spool))
                 });
-                let inheritance = inheritance_of::<S>(&self.metadata, &memory.keys, own);
+                let inheritance =
+                    inheritance_for_image(&self.state, &self.metadata, &memory.keys, of)?;
                 return Ok(Some(Exportable { image, inheritance }));
             }
         };
@@ -363,10 +370,12 @@ impl<S: Partition> AnyShard for Shard<S> {
             let disk = view.shared_disk();
             let state = user.directory().to_owned();
             let image = Deferred::of(move || {
-                let (spool, needed) = disk.spool(&state, export, span.bounds(), chunk_bytes)?;
-                Ok((spool.image(span, version.max(needed)), spool))
+                let (spool, needed) =
+                    disk.spool(&state, export, version, span.bounds(), chunk_bytes)?;
+                Ok((spool.image(span, needed), spool))
             });
-            let inheritance = inheritance_of::<S>(&shard.metadata, &shard.keys, own);
+            let inheritance =
+                inheritance_for_image(&user.view(), &shard.metadata, &shard.keys, of)?;
             Ok(Some(Exportable { image, inheritance }))
         })
     }
@@ -425,14 +434,30 @@ impl<S: Partition> AnyShard for Shard<S> {
 fn inheritance_of<S: Partition>(
     metadata: &Metadata,
     keys: &Keys,
-    own: Option<ClusterId>,
+    of: GroupIdentity,
 ) -> Inheritance {
+    let events = &metadata.events;
+    let has_origins = S::OUTBOX.is_some() && (of.can_inherit || events.is_used());
     Inheritance {
-        origins: S::OUTBOX
-            .is_some()
-            .then(|| metadata.events.origins_with(own)),
+        origins: has_origins.then(|| events.origins_with(of.id)),
+        copied: events.copied().to_vec(),
         keys: keys.snapshot(),
     }
+}
+
+/// Returns the records for the image of `state`. An empty outbox needs none.
+fn inheritance_for_image<S: Partition>(
+    state: &S,
+    metadata: &Metadata,
+    keys: &Keys,
+    of: GroupIdentity,
+) -> Result<Inheritance, Failure> {
+    let mut inheritance = inheritance_of::<S>(metadata, keys, of);
+    if inheritance.origins.is_some() && numbers_of(state)?.is_none() {
+        inheritance.origins = None;
+        inheritance.copied.clear();
+    }
+    Ok(inheritance)
 }
 
 fn in_memory() -> Failure {
@@ -448,14 +473,17 @@ fn trimmed<S: Partition>(
 ) -> Result<S, Failure> {
     state.restore_at(version, &mut ChunkReader::new(chunks))?;
     state.version_agreed(version);
+    let pending = numbers_of(&state)?;
     if let Some(end) = &range.end {
         drop(state.split_off(end.as_ref()));
     }
-    Ok(if range.start.0.is_empty() {
-        state
-    } else {
-        state.split_off(range.start.as_ref())
-    })
+    if !range.start.0.is_empty() {
+        state = state.split_off(range.start.as_ref());
+    }
+    if numbers_of(&state)? != pending {
+        return Err(Failure(OUTBOX_NOT_CLONED.to_owned()));
+    }
+    Ok(state)
 }
 
 /// Compares the canonical encodings, without buffering more than the encoding of `small`.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::apply::Applying;
-use crate::shard::events::Origins;
+use crate::shard::events::{Copied, Origins};
 use crate::shard::transfer::Progress;
 
 /// Upper bound of the size of an encoded [`InheritedKey`] without its response, in bytes.
@@ -23,6 +23,7 @@ const KEY_BYTES: usize = 48;
 pub(crate) struct Inheritance {
     /// The origins of the events, if the state has an outbox.
     pub(crate) origins: Option<Origins>,
+    pub(crate) copied: Vec<Copied>,
     pub(crate) keys: KeyQueues,
 }
 
@@ -36,6 +37,8 @@ pub enum Inherited {
     Keys(Vec<InheritedKey>),
     /// The highest index that the state has seen.
     Index(Index),
+    /// Some events that other groups have, too.
+    Copied(Copied),
 }
 
 /// The encoding of a [`KeyEntry`].
@@ -77,7 +80,11 @@ impl Inheritance {
             (!part.is_empty()).then_some(Inherited::Keys(part))
         };
         let origins = self.origins.map(Inherited::Origins);
-        origins.into_iter().chain(iter::from_fn(next_part))
+        let copied = self.copied.into_iter().map(Inherited::Copied);
+        origins
+            .into_iter()
+            .chain(copied)
+            .chain(iter::from_fn(next_part))
     }
 }
 
@@ -86,6 +93,7 @@ impl<S: Partition> Applying<'_, S> {
     pub(super) fn inherit(&mut self, part: Inherited) -> Result<(), Progress> {
         match part {
             Inherited::Origins(origins) => self.metadata.events.inherit(origins),
+            Inherited::Copied(copied) => self.metadata.events.inherit_copied(copied),
             Inherited::Index(issued) => self.skip_indexes(issued),
             Inherited::Keys(_) if mutated("shard/keys-not-inherited") => {}
             Inherited::Keys(keys) => {

@@ -61,7 +61,7 @@ impl Metadata {
     /// Returns true if the split into `group` was abandoned. Group IDs rise, and the earlier splits
     /// of this shard have ended.
     pub(super) fn has_abandoned(&self, group: GroupId) -> bool {
-        self.abandoned >= Some(group)
+        self.abandoned.max(self.events.abandoned) >= Some(group)
     }
 
     /// Returns true while the shard sends or receives the keys of a split or an import.

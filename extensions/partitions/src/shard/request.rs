@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 use crate::partition::Partition;
+use crate::shard::events::Acknowledged;
 use crate::shard::keyed::KeyedOutcome;
 use crate::shard::once::{OnceOutcome, RequestId};
 use crate::shard::transfer::{Progress, ShardStep};
@@ -45,12 +46,12 @@ impl<C: Payload> ShardCommand<C> {
         }
     }
 
-    /// Wraps the command of `Outbox::acknowledge`, for a shard with these `skipped_indexes`.
-    pub(crate) fn of_acknowledgement(skipped_indexes: u64, command: C) -> Self {
-        let header = encode_with_header(&[ACKNOWLEDGEMENT], &skipped_indexes);
+    /// Wraps the command of `Outbox::acknowledge`.
+    pub(crate) fn of_acknowledgement(acknowledged: Acknowledged, command: C) -> Self {
+        let header = encode_with_header(&[ACKNOWLEDGEMENT], &acknowledged);
         Self {
             bytes: header.and_then(|header| encode_with_header(&header, &command)),
-            kind: CommandKind::Acknowledgement(skipped_indexes, command),
+            kind: CommandKind::Acknowledgement(acknowledged, command),
         }
     }
 
@@ -74,8 +75,8 @@ impl<C: Payload> ShardCommand<C> {
                 )
             }
             Some(&ACKNOWLEDGEMENT) => {
-                let (skipped, command) = split_header(&bytes)?;
-                CommandKind::Acknowledgement(skipped, decode_command(bytes.slice_ref(command))?)
+                let (header, command) = split_header(&bytes)?;
+                CommandKind::Acknowledgement(header, decode_command(bytes.slice_ref(command))?)
             }
             _ => return Err(unknown_kind()),
         };
@@ -127,8 +128,8 @@ pub(super) enum CommandKind<C> {
     ExactlyOnce(RequestId, C),
     /// A command that is applied only if the shard does not know its idempotency key.
     Keyed(KeyHeader, C),
-    /// The command that removes delivered events, for a shard with this number of skipped indexes.
-    Acknowledgement(u64, C),
+    /// The command that removes delivered events.
+    Acknowledgement(Acknowledged, C),
     /// An internal command of a split or an import.
     Step(ShardStep),
 }
@@ -255,7 +256,7 @@ impl<C: Payload> Payload for ShardCommand<C> {
             [USER, command @ ..] => Some(command),
             [ONCE, ..] => split_header::<RequestId>(encoded).ok().map(|it| it.1),
             [KEYED, ..] => split_header::<KeyHashes>(encoded).ok().map(|it| it.1),
-            [ACKNOWLEDGEMENT, ..] => split_header::<u64>(encoded).ok().map(|it| it.1),
+            [ACKNOWLEDGEMENT, ..] => split_header::<Acknowledged>(encoded).ok().map(|it| it.1),
             _ => None,
         };
         command.is_none_or(|command| C::is_known_to(schema, command))

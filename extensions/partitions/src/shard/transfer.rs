@@ -84,6 +84,8 @@ pub(crate) enum ShardStep {
     /// Tells a group the numbers of the events that it has received. The new group of a split then
     /// starts to serve.
     BoundOrigins(Numbers),
+    /// Lets a later `Seal` check and record what it does to the outbox. Needs version 3 of the map.
+    TrackEvents,
 }
 
 impl ShardStep {

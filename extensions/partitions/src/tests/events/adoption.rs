@@ -8,7 +8,7 @@ use quorate_node::BackupError;
 use quorate_testkit::hosts::{Scenario, WALL_START};
 
 use super::cluster::{Load, MailCluster, Outside};
-use super::mailbox::{Command, DUE_AT, FORGETS_OUTBOX, Storage};
+use super::mailbox::{Command, DUE_AT, MISTAKE, Mistake, Storage};
 use super::{Disk, Memory};
 use crate::Impediment;
 use crate::backup::Error;
@@ -113,9 +113,9 @@ fn backup_that_cannot_be_adopted_changes_nothing() {
         "start the hosts with the state on disk",
     );
     assert_refused(on_disk.restore(&of_memory), "import");
-    FORGETS_OUTBOX.set(true);
+    MISTAKE.set(Some(Mistake::ForgetsEvents));
     assert_refused(on_disk.restore(&of_disk), "no page has event 1");
-    FORGETS_OUTBOX.set(false);
+    MISTAKE.set(None);
     let cut_off = in_memory.restore(&of_memory[..of_memory.len() - 1]);
     assert!(matches!(
         cut_off,

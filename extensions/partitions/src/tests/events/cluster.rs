@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate::Raft;
-use quorate_consensus_api::GroupId;
+use quorate_consensus_api::health::ProblemKind;
+use quorate_consensus_api::{GroupId, NodeId};
 use quorate_node::{Delivery, Host, IdempotencyKey, Node};
 use quorate_testkit::hosts::{Process, Scenario};
 use tempfile::TempDir;
@@ -56,6 +57,8 @@ pub(super) struct Receiver {
     pub(super) fenced: usize,
     pub(super) requests: Vec<Request>,
     last_value: u64,
+    /// The hosts that have started with [`Load::NoDeliverers`].
+    booted: BTreeSet<NodeId>,
     accepted: BTreeSet<Event>,
     /// The highest token, and the number of accepted positions, of each key.
     keys: BTreeMap<Key, (u64, usize)>,
@@ -205,6 +208,8 @@ impl Outside {
 pub(super) enum Load {
     Nothing,
     Clients,
+    /// Not even the deliverers run, until the hosts restart.
+    NoDeliverers,
     /// Host 1 runs the mailbox as a single group, until it restarts.
     SingleGroup,
 }
@@ -241,6 +246,9 @@ impl<S: Storage> MailCluster<S> {
                     builder.config(config).hosts(1..=hosts).by_range([""])
                 };
                 let actor = Actor::start(boot, history, fault_state, short_logs(), open).await?;
+                if load == Load::NoDeliverers && outside.get().booted.insert(actor.process.id()) {
+                    return Ok(actor);
+                }
                 let (own, receiver) = (actor.clone(), outside.clone());
                 tokio::spawn(async move {
                     let deliver = |it| receiver.clone().deliver(own.process.clone(), it);
@@ -305,6 +313,24 @@ impl<S: Storage> MailCluster<S> {
         self.on_last_host(async move |actor| actor.partitions.split(at).await);
     }
 
+    /// Returns whether the split at `at` is abandoned.
+    pub(super) fn is_abandoned(&mut self, at: &'static str) -> bool {
+        self.on_last_host(async move |actor| match actor.partitions.split(at).await {
+            Err(Error::Refused { reason }) if reason.contains("abandoned") => Ok(true),
+            other => other.map(|()| false),
+        })
+    }
+
+    /// Returns the text of the health problem of a stuck outbox, if there is one.
+    pub(super) fn stuck_outbox(&mut self) -> Option<String> {
+        self.on_last_host(async |actor| {
+            let health = actor.partitions.context().map_replica().health().await;
+            let mut problems = health.problems.into_iter();
+            let stuck = problems.find(|problem| problem.kind == ProblemKind::OutboxStuck);
+            Ok(stuck.map(|problem| format!("{problem:?}")))
+        })
+    }
+
     /// Cuts the power of all hosts, and starts them again.
     pub(super) fn restart_all(&mut self) {
         let sim = &mut self.world.sim;
@@ -343,6 +369,11 @@ impl<S: Storage> MailCluster<S> {
         }
         // Lets the acknowledgements commit.
         self.world.sim.run_for(SECOND);
+    }
+
+    /// Returns the violations that the receiver has seen so far.
+    pub(super) fn violations(&self) -> Violations {
+        self.outside.get().violations.clone()
     }
 
     /// Repeats all requests, delivers all events, and returns the violations.

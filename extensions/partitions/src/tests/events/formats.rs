@@ -19,7 +19,8 @@ use super::mailbox::{Command, DiskMailbox};
 use super::{FIRST, Memory};
 use crate::directories::Directories;
 use crate::shard::backend::Disk as _;
-use crate::shard::contents::AnyShard;
+use crate::shard::contents::{AnyShard, GroupIdentity, Source};
+use crate::shard::events::Acknowledged;
 use crate::shard::inheritance::Inherited;
 use crate::shard::keyed::KeyedOutcome;
 use crate::shard::request::{Reply, ShardCommand, keyed_bytes, step_bytes};
@@ -77,7 +78,14 @@ fn in_memory() -> Shard<Memory> {
 
 #[track_caller]
 fn assert_remembers(shard: &dyn AnyShard, retry: &Reply<usize>) {
-    let origins = shard.inheritance(None, true).unwrap().origins;
+    let identity = GroupIdentity {
+        id: None,
+        can_inherit: true,
+    };
+    let origins = shard
+        .inheritance(Source::Survivor, identity)
+        .unwrap()
+        .origins;
     assert_eq!(origins, Some(ORIGINS.into()));
     let response = Some(0_usize.into_bytes().unwrap());
     assert_eq!(
@@ -150,8 +158,11 @@ fn stored_backup_keeps_keys_and_events() {
 fn acknowledgement_from_before_an_import_removes_no_event() {
     let mut shard = in_memory();
     let skipped = shard.skipped_indexes();
-    let mut acknowledge = |skipped| {
-        let command = ShardCommand::of_acknowledgement(skipped, Command::Delivered(0));
+    let mut acknowledge = |epoch| {
+        let command = ShardCommand::of_acknowledgement(
+            Acknowledged { epoch, sequence: 0 },
+            Command::Delivered(0),
+        );
         shard.apply(AT, decoded(command.into_bytes().unwrap()))
     };
     let applied = Reply::Step(Progress::Acknowledged(ISSUED));

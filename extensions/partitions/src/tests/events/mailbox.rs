@@ -2,9 +2,9 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
+use std::{fs, mem};
 
 use quorate::Raft;
 use quorate_consensus_api::{
@@ -25,9 +25,28 @@ use crate::{
 /// The time at which a key whose last value is [`DUE`] gets the value 0.
 pub(super) const DUE_AT: LogTime = LogTime(WALL_START.0 + 40_000);
 
+/// A mistake that a service may make.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mistake {
+    /// `split_off` and `copy_range` omit the events.
+    ForgetsEvents,
+    /// `split_off` moves the whole queue.
+    TakesQueue,
+    /// `split_off` gives each half a new queue with the events of its keys.
+    RenumbersEvents,
+    /// `event_key` returns a key that the command has not declared.
+    WrongKey,
+    /// A page does not raise the counter.
+    KeepsCounter,
+}
+
 thread_local! {
-    /// Whether `split_off` and `copy_range` omit the events, as a service may do by mistake.
-    pub(super) static FORGETS_OUTBOX: Cell<bool> = const { Cell::new(false) };
+    /// The mistake of all mailboxes in this thread.
+    pub(super) static MISTAKE: Cell<Option<Mistake>> = const { Cell::new(None) };
+}
+
+fn makes(mistake: Mistake) -> bool {
+    MISTAKE.get() == Some(mistake)
 }
 
 /// The report that `key` has got `value`, after `position` other values.
@@ -144,10 +163,27 @@ impl Partition for Mailbox {
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {
-        let outbox = (!FORGETS_OUTBOX.get()).then(|| self.outbox.clone());
+        let outbox = match MISTAKE.get() {
+            Some(Mistake::ForgetsEvents) => OutboxQueue::default(),
+            Some(Mistake::TakesQueue) => mem::take(&mut self.outbox),
+            Some(Mistake::RenumbersEvents) => {
+                let mut upper = OutboxQueue::default();
+                for (_, event) in mem::take(&mut self.outbox).pending(usize::MAX) {
+                    let is_upper = event.key.as_ref() >= at;
+                    if is_upper {
+                        &mut upper
+                    } else {
+                        &mut self.outbox
+                    }
+                    .push(event);
+                }
+                upper
+            }
+            _ => self.outbox.clone(),
+        };
         Self {
             table: self.table.split_off(at),
-            outbox: outbox.unwrap_or_default(),
+            outbox,
         }
     }
 }
@@ -166,7 +202,11 @@ impl Outbox<Command> for Mailbox {
 
 impl PartitionedOutbox<Command> for Mailbox {
     fn event_key(event: &Event) -> impl AsRef<[u8]> {
-        &event.key
+        if makes(Mistake::WrongKey) {
+            b"z"
+        } else {
+            event.key.as_ref()
+        }
     }
 }
 
@@ -198,7 +238,9 @@ impl Content {
             Command::Insert(rows, events) => {
                 self.table.0.extend(rows);
                 for (sequence, event) in events {
-                    self.last_event = self.last_event.max(sequence);
+                    if !makes(Mistake::KeepsCounter) {
+                        self.last_event = self.last_event.max(sequence);
+                    }
                     self.events.insert(sequence, event);
                 }
             }
@@ -310,7 +352,7 @@ impl DiskPartition for DiskMailbox {
         Ok(rows.next().map(|(key, values)| {
             let events = content.events.clone().into_iter();
             let events = events
-                .filter(|(_, event)| event.key == key && !FORGETS_OUTBOX.get())
+                .filter(|(_, event)| event.key == key && !makes(Mistake::ForgetsEvents))
                 .collect();
             Page {
                 command: Command::Insert([(key, values)].into(), events),

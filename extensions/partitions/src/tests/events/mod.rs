@@ -5,21 +5,21 @@ mod adoption;
 mod cluster;
 mod formats;
 mod mailbox;
+pub(super) mod mistakes;
 
-use quorate_consensus_api::health::ProblemKind;
 use quorate_consensus_api::{GroupId, NodeId, Payload};
 use quorate_node::internal::{INTERNAL_COMMAND, key_hashes};
 use quorate_node::{IdempotencyKey, OnDisk};
 use quorate_testkit::hosts::Scenario;
 
 use self::cluster::{Load, MailCluster, Outside};
-use self::mailbox::{Command, DiskMailbox, FORGETS_OUTBOX, Storage};
+use self::mailbox::{Command, DiskMailbox, Storage};
 use super::world::{SECOND, Violations};
 use super::{assert_no_violation, seeds};
 use crate::erased::RequestKind;
 use crate::shard::request::{command_bytes, keyed_bytes};
 use crate::shard::transfer::ShardStep;
-use crate::{Error, Map};
+use crate::{Error, Map, export};
 
 pub(super) type Memory = mailbox::Mailbox;
 pub(super) type Disk = OnDisk<DiskMailbox>;
@@ -95,6 +95,7 @@ pub(super) fn sealed_events<S: Storage>() -> Violations {
     let mut cluster = MailCluster::<S>::quiet(3, 3);
     cluster.outside.get().is_down = true;
     cluster.write("amama");
+    cluster.world.sim.run_for(SECOND);
     cluster.on_last_host(async |actor| {
         let seal = ShardStep::Seal {
             at: "i".into(),
@@ -158,22 +159,6 @@ fn recovery<S: Storage>() -> Violations {
     cluster.finish()
 }
 
-/// Splits a state whose `split_off` gives the upper half no events.
-pub(super) fn forgotten_outbox() -> Violations {
-    let mut cluster = MailCluster::<Memory>::quiet(8, 3);
-    cluster.outside.get().is_down = true;
-    cluster.write("amm");
-    FORGETS_OUTBOX.set(true);
-    cluster.split("i");
-    FORGETS_OUTBOX.set(false);
-    cluster.finish()
-}
-
-#[test]
-fn split_off_that_forgets_the_outbox_loses_no_event() {
-    assert_no_violation("in memory", forgotten_outbox());
-}
-
 fn random_faults<S: Storage>(seed: u64) -> Violations {
     let mut cluster = MailCluster::<S>::new(seed, 4, Load::Clients, Outside::default());
     cluster.world.run_with_faults(12 * SECOND, |_| ());
@@ -198,21 +183,14 @@ fn random_faults_keep_events_and_keys() {
 #[test]
 fn stuck_outbox_is_reported_until_it_is_delivered() {
     let mut cluster = MailCluster::<Memory>::quiet(9, 3);
-    let problem = |cluster: &mut MailCluster<Memory>| {
-        cluster.on_last_host(async |actor| {
-            let health = actor.partitions.context().map_replica().health().await;
-            let mut problems = health.problems.into_iter();
-            Ok(problems.find(|problem| problem.kind == ProblemKind::OutboxStuck))
-        })
-    };
     cluster.outside.get().is_down = true;
     cluster.write("a");
     cluster.world.run_for(15 * SECOND);
-    let stuck = format!("{:?}", problem(&mut cluster));
+    let stuck = cluster.stuck_outbox().unwrap();
     assert!(stuck.contains("the receiver is down"), "{stuck}");
     cluster.drain();
     cluster.world.run_for(5 * SECOND);
-    assert_eq!(problem(&mut cluster), None);
+    assert_eq!(cluster.stuck_outbox(), None);
 }
 
 #[test]
@@ -255,4 +233,19 @@ fn command_with_key_waits_for_the_upgrade_of_all_hosts() {
         "{refused:?}"
     );
     assert_eq!(cluster.rows().len(), 1);
+}
+
+#[test]
+fn backup_of_client_that_omits_the_keys_is_refused() {
+    let mut cluster = MailCluster::<Memory>::quiet(12, 3);
+    cluster.write("a");
+    let read = cluster.on_last_host(async |actor| {
+        let router = actor.partitions.router();
+        let export = export::begin(router, None).await?.unwrap();
+        Ok(export::read(router, &export, 0).await)
+    });
+    assert!(
+        matches!(&read, Err(Error::Refused { reason }) if reason.contains("upgrade")),
+        "{read:?}"
+    );
 }

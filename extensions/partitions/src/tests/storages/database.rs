@@ -12,7 +12,7 @@ use super::{Disk, FIRST, SECOND_GROUP, all};
 use crate::directories::Directories;
 use crate::mutation;
 use crate::shard::backend::Disk as _;
-use crate::shard::contents::AnyShard;
+use crate::shard::contents::{AnyShard, GroupIdentity};
 use crate::shard::once::RequestId;
 use crate::shard::request::{
     Reply, ShardCommand, ShardQuery, command_bytes, once_bytes, query_bytes, step_bytes,
@@ -25,6 +25,10 @@ const AT: ApplyContext = ApplyContext {
     index: Index(1),
     offset: 0,
     time: LogTime(9),
+};
+const IDENTITY: GroupIdentity = GroupIdentity {
+    id: None,
+    can_inherit: true,
 };
 /// The records of the shard that [`opened`] returns, as an earlier program wrote them.
 const STORED_RECORDS: [(u32, &[u8]); 2] = [
@@ -109,10 +113,10 @@ fn image_after_failed_transaction_is_refused() {
     let root = tempfile::tempdir().unwrap();
     let database = opened(root.path());
     let view = database.view();
-    assert!(view.image(1024, None).is_ok());
+    assert!(view.image(1024, IDENTITY).is_ok());
     let failed = database.commit(1, &mut |_| Err(Failure("the disk failed".to_owned())));
     failed.unwrap_err();
-    assert!(view.image(1024, None).is_err());
+    assert!(view.image(1024, IDENTITY).is_err());
 }
 
 #[test]
