@@ -30,7 +30,7 @@
 //!
 //! `tests/released/data/0896e3d/partitions.tar.xz` has snapshots of format 1. `src/tests/data/a999b19a`
 //! has a snapshot of format 2, and a head record of format 1. `src/tests/data/a1548ed6` has both
-//! with skipped indexes, and `src/tests/data/events` has both with all prefixes.
+//! with skipped indexes, and `src/tests/data/55b52ee4` has both with all prefixes.
 
 use std::io::{self, Read, Write};
 use std::mem;

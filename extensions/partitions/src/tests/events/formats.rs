@@ -1,4 +1,4 @@
-//! The stored forms of idempotency keys and of the origins of events. `data/events` has them, and
+//! The stored forms of idempotency keys and of the origins of events. `data/55b52ee4` has them, and
 //! every later version must read it.
 //!
 //! To write the data of a new format, run these tests with `QUORATE_WRITE_DATA=<directory>`.
@@ -45,7 +45,7 @@ fn stored(name: &str, current: &[u8]) -> Vec<u8> {
     if let Some(directory) = std::env::var_os("QUORATE_WRITE_DATA") {
         fs::write(Path::new(&directory).join(name), current).unwrap();
     }
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/data/events");
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/data/55b52ee4");
     fs::read(data.join(name)).unwrap()
 }
 

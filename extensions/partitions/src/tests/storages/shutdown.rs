@@ -219,7 +219,7 @@ fn release_ends_export_and_then_unlocks_directory() {
         export(directory)
     });
     let path = disk.host_disk().path_of(FIRST);
-    let spool = disk.spool(&path, export_and_release, KeyRange::all(), 1);
+    let spool = disk.spool(&path, export_and_release, 0, KeyRange::all(), 1);
     assert_eq!(spool.err().unwrap().0, "the partitions have stopped");
     open().unwrap();
 }
