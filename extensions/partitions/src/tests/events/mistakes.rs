@@ -106,7 +106,8 @@ pub(in crate::tests) fn kept_counter() -> Violations {
     MISTAKE.set(None);
     cluster.write("p");
     cluster.outside.get().is_down = false;
-    cluster.world.run_for(15 * SECOND);
+    // The problem appears after 10 s, with the next attempt, which may take 10 s more.
+    cluster.world.run_for(25 * SECOND);
     let (stuck, violations) = (cluster.stuck_outbox(), cluster.violations());
     let is_reported = stuck
         .as_ref()
