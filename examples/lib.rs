@@ -18,7 +18,8 @@
 //! and an outbox. `cargo run -p http-service` has its own HTTP routes, `cargo run -p grpc-service`
 //! has its own gRPC server, `cargo run -p disk-state` keeps its state in a database on disk, and
 //! `cargo run -p bank` runs transactions across partitions, in a single process or as hosts and
-//! remote clients. `cargo run -p disk-partitions` keeps its partitions on disk.
+//! remote clients. `cargo run -p disk-partitions` keeps its partitions on disk. The package `carts`
+//! runs one service as a single group and as partitions.
 //! `cargo run -p own-port` carries members and clients over the port of its HTTP server.
 //! `cargo run -p replicated-sqlite` replicates SQLite. The examples of locks, elections and leases
 //! are in `extensions/coordination/examples`.

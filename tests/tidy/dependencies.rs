@@ -187,7 +187,7 @@ const COMMON: [&str; 7] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 21] = [
+const LEAVES: [&str; 22] = [
     "quorate-tests",
     "released",
     "tidy",
@@ -208,6 +208,7 @@ const LEAVES: [&str; 21] = [
     "disk-state",
     "disk-partitions",
     "bank",
+    "carts",
     "replicated-sqlite",
 ];
 

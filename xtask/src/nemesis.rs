@@ -18,7 +18,7 @@ const STALE_READS: &str = "--system kv --stale-reads";
 
 /// The runs of the `ci` tier. Most faults take seconds, so the runs share the kinds of faults among
 /// them.
-const SHORT_RUNS: [&str; 7] = [
+const SHORT_RUNS: [&str; 8] = [
     "--system bank --engine raft --rate 3 --faults kill,pause,one-way-cut,clock-jump",
     "--system bank --engine multi-paxos --rate 3 --faults kill-all,terminate,isolate,response-cut",
     "--system kv --engine paxos --rate 3 --faults kill,kill-all,pause,isolate,response-cut",
@@ -27,17 +27,19 @@ const SHORT_RUNS: [&str; 7] = [
     "--system sqlite --engine multi-paxos --rate 3 --faults kill,kill-all,one-way-cut,response-cut",
     STALE_READS,
     "--system disk-partitions --rate 3 --faults kill,kill-all --changes split,move-replica,back-up",
+    "--system carts --rate 3 --faults kill,kill-all,response-cut --changes split,lose-disk,back-up",
 ];
 
-/// The number of concurrent runs in the `ci` tier. A run mostly waits for timeouts. The last run
-/// starts when the first run has ended.
+/// The number of concurrent runs in the `ci` tier. A run mostly waits for timeouts. A further run
+/// starts when an earlier run has ended.
 const SHORT_RUNS_AT_ONCE: usize = 6;
 
 /// The runs of the `full` tier, for each engine.
-const LONG_RUNS: [&str; 9] = [
+const LONG_RUNS: [&str; 10] = [
     "--system bank --recover --seconds 180",
     "--system bank --seconds 180",
     "--system bank --planner --seconds 180",
+    "--system carts --recover --seconds 180",
     "--system disk-partitions --recover --seconds 180",
     "--system disk-partitions --seconds 180",
     "--system kv --seconds 180",

@@ -62,7 +62,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "tests", suites::remaining, "all other tests, in one build with all features"),
     step(Ci, Foreground, "doctests", suites::doctests, "the code in the API documentation and in the manual"),
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
-    step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, partitions on disk, kv, quorate-etcd and SQLite"),
+    step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, the carts, partitions on disk, kv, quorate-etcd and SQLite"),
     step(Ci, Foreground, "released", outside::released, "programs and data of all releases, and rolling upgrades from the last release"),
     step(Ci, Foreground, "tutorial", |project| outside::tutorial(project, &["raft", "paxos"]), "the commands of the tutorial on operating, with real processes, on Raft and leaderless Paxos"),
 

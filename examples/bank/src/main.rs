@@ -1,4 +1,4 @@
-//! A bank whose accounts are in a partitioned table. `docs/partitions-tutorial.md` runs it on three
+//! A bank whose accounts are in a partitioned table. `docs/transactions-tutorial.md` runs it on three
 //! hosts, and then on five.
 //!
 //! | module | contents |

@@ -27,10 +27,21 @@ pub(crate) fn send(
     body: &str,
     timeout: Duration,
 ) -> Result<BufReader<TcpStream>> {
+    send_with_headers(address, request, "", body, timeout)
+}
+
+/// Sends a request like [`send`]. Each of the `headers` ends with CRLF.
+pub(crate) fn send_with_headers(
+    address: SocketAddr,
+    request: &str,
+    headers: &str,
+    body: &str,
+    timeout: Duration,
+) -> Result<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect_timeout(&address, timeout.min(REQUEST_TIMEOUT))?;
     stream.set_read_timeout(Some(timeout))?;
     let head = format!(
-        "{request} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}",
+        "{request} HTTP/1.0\r\nhost: {address}\r\n{headers}content-length: {}",
         body.len()
     );
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;

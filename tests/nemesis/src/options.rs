@@ -58,6 +58,7 @@ pub(crate) struct Options {
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum SystemName {
     Bank,
+    Carts,
     DiskPartitions,
     Kv,
     Etcd,

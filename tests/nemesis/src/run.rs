@@ -47,11 +47,11 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<()> {
     );
     let has_partitions = matches!(
         options.system,
-        SystemName::Bank | SystemName::DiskPartitions
+        SystemName::Bank | SystemName::Carts | SystemName::DiskPartitions
     );
     ensure!(
         !options.recover || has_partitions,
-        "--recover needs --system bank or disk-partitions"
+        "--recover needs --system bank, carts or disk-partitions"
     );
     let cluster = NemesisCluster::new(directory)?;
     cluster.program(registers::PORCUPINE)?;

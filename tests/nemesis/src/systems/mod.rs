@@ -2,6 +2,7 @@
 //! system is a module.
 
 mod bank;
+mod carts;
 mod disk_partitions;
 mod etcd;
 mod group;
@@ -57,6 +58,11 @@ pub(crate) trait System: Sync {
     /// other members.
     fn connect(&self, member: u64) -> Result<Box<dyn Store + '_>>;
 
+    /// Returns whether the system stores texts under keys, as the standard workloads need.
+    fn is_store(&self) -> bool {
+        true
+    }
+
     /// Returns the guarantee for transactions.
     fn consistency(&self) -> Consistency {
         Consistency::StrictlySerializable
@@ -110,6 +116,7 @@ pub(crate) fn start<'a>(
 ) -> Result<Box<dyn System + 'a>> {
     Ok(match options.system {
         SystemName::Bank => Box::new(bank::Bank::start(cluster, options)?),
+        SystemName::Carts => Box::new(carts::Shop::start(cluster, options)?),
         SystemName::DiskPartitions => {
             Box::new(disk_partitions::DiskPartitions::start(cluster, options)?)
         }
@@ -119,9 +126,12 @@ pub(crate) fn start<'a>(
     })
 }
 
-/// Returns the workloads that run on every system.
-pub(crate) fn standard_workloads<'a>(system: &'a dyn System) -> [Box<dyn Workload + 'a>; 2] {
-    [
+/// Returns the workloads that run on every store.
+pub(crate) fn standard_workloads<'a>(system: &'a dyn System) -> Vec<Box<dyn Workload + 'a>> {
+    if !system.is_store() {
+        return Vec::new();
+    }
+    vec![
         Box::new(Registers::new(system)),
         Box::new(Lists::new(system)),
     ]
