@@ -65,13 +65,13 @@ fn assert_found(check: fn() -> Result<(), Broken>, cases: &[(Bug, &str, &str)]) 
 
 #[test]
 fn correct_state_in_memory_passes() {
-    conformance::partition(Shop::default, without_events, queries);
+    partition(Shop::default, without_events, queries);
     conformance::partition_with_outbox(Shop::default, with_events, queries);
 }
 
 #[test]
 fn correct_state_on_disk_passes() {
-    conformance::disk_partition(DiskShop::open, without_events, with_scan);
+    disk_partition(DiskShop::open, without_events, with_scan);
     conformance::disk_partition_with_outbox(DiskShop::open, with_events, with_scan);
 }
 
@@ -204,6 +204,12 @@ fn broken_outbox_is_named() {
         "belongs to the other half",
     );
     assert_found(on_disk_with_outbox, &[stays]);
+    let filtered = (Bug::FiltersEvents, "Outbox promise 3", "a clone");
+    assert_found(in_memory_with_outbox, &[filtered]);
+    assert_found(
+        || partition::with_outbox_without_splits(Shop::default, with_events, queries),
+        &[(Bug::UndeclaredEvent, "Outbox promise 1", "does not declare")],
+    );
 }
 
 #[test]

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::disk::DiskError;
 use quorate::outbox::Outbox;
-use quorate::{ApplyContext, LogTime, Queryable, StateMachine, snapshot_with_serde};
+use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
+use quorate_consensus_api::LogTime;
 use quorate_partitions::{Key, KeyRange, Partition, PartitionedOutbox};
 use quorate_partitions_testkit::Random;
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,8 @@ pub(crate) enum Bug {
     KeepsTimers,
     KeepsEvents,
     DuplicatesEvents,
+    /// Gives the upper half in memory only its own events.
+    FiltersEvents,
     RenumbersEvents,
     RemovesAllStock,
     RemovesAllAudit,
@@ -246,7 +249,7 @@ impl Partition for Shop {
     fn split_off(&mut self, at: &[u8]) -> Self {
         let range = KeyRange::starting_at(at);
         let mut moved = self.copy(&range);
-        if !has(Bug::ForgetsEvents) {
+        if !has(Bug::ForgetsEvents) && !has(Bug::FiltersEvents) {
             moved.events.clone_from(&self.events);
         }
         let mut half = Self::default();
