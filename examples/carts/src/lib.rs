@@ -107,7 +107,7 @@ pub struct Order {
 /// An error of the file. The outbox then retries the delivery.
 pub async fn deliver(flags: Flags, delivery: Delivery<Event<Vec<String>>>) -> io::Result<()> {
     let order = Order {
-        key: delivery.idempotency_key.to_string(),
+        key: delivery.idempotency_key,
         user: String::from_utf8_lossy(&delivery.event.key).into_owned(),
         items: delivery.event.value,
     };
