@@ -136,7 +136,7 @@ impl MapManager {
             let is_outdated =
                 |map: &Map| map.generation() > self.generation || context.has_first_map();
             let upkeep = try_join3(
-                self.sync(context, &replica),
+                Box::pin(self.sync(context, &replica)),
                 self.follow_lineage(context, &replica),
                 take_snapshots(context, &replica),
             );

@@ -236,7 +236,9 @@ pub(crate) fn follow(
             if versions.is_manual && cluster > recorded {
                 record_agreed(&context, cluster).await;
             }
-            let interval = if is_pending {
+            // After a start, the replicas show their versions only once they have read their logs.
+            let is_starting = versions.is_manual && !context.is_synced();
+            let interval = if is_pending || is_starting {
                 context.config.probe_timeout
             } else {
                 context.config.probe_timeout * IDLE_TIMEOUTS
