@@ -77,10 +77,16 @@ impl<S: Partition> Storage<S> for Memory {
     }
 }
 
-/// Returns a new instance that has restored a snapshot of `state`.
-fn restored<S: Partition>(open: &Open<S>, state: &S, version: u32) -> Result<Instance<S>, Failure> {
+/// Returns the snapshot of `state`. Unlike the canonical encoding, it has the bytes of the keys.
+fn snapshot_of<S: Partition>(state: &S, version: u32) -> Result<Bytes, Failure> {
     let mut bytes = Vec::new();
     state.snapshot_at(version).write_to(&mut bytes)?;
+    Ok(bytes.into())
+}
+
+/// Returns a new instance that has restored a snapshot of `state`.
+fn restored<S: Partition>(open: &Open<S>, state: &S, version: u32) -> Result<Instance<S>, Failure> {
+    let bytes = snapshot_of(state, version)?;
     let mut copy = Instance::open(open)?;
     copy.state.restore_at(version, &mut &bytes[..])?;
     copy.state.version_agreed(version);
@@ -193,7 +199,7 @@ fn check_keys_are_removed<S: Partition>(
 ) -> Result<(), Broken> {
     let snapshot = |instance: &Instance<S>| {
         attempt(LOSSLESS, "the snapshot cannot be read", || {
-            Memory::contents(instance)
+            snapshot_of(&instance.state, instance.version)
         })
     };
     let empty = snapshot(&start(LOSSLESS, &subject.open)?)?;
