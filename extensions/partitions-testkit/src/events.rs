@@ -16,7 +16,7 @@ const EVENTS_MAX: usize = 1 << 16;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Event {
     pub(crate) key: Key,
-    text: String,
+    pub(crate) text: String,
 }
 
 impl Event {

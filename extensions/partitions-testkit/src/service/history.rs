@@ -425,4 +425,39 @@ mod tests {
         };
         assert_eq!([0, 1, 2, 3].map(is_valid), [false, true, true, false]);
     }
+
+    /// Returns the first violation after the unsplit state has created the events 0 and 1, and these
+    /// `deliveries` have arrived. Each has the number of an event, and an idempotency key.
+    fn violation_after(deliveries: &[(u64, &str)]) -> Option<String> {
+        let event = |number: u64| Event {
+            key: "k".into(),
+            text: number.to_string(),
+        };
+        let history = &mut history();
+        let created = [0, 1].map(|number| (number, event(number)));
+        history.undelivered.insert("k".into(), created.into());
+        for (number, key) in deliveries {
+            history.receive(&event(*number), key, 5).unwrap();
+        }
+        assert!(history.receive(&event(0), "stale", 4).is_err());
+        let violation = history.findings.violations().first();
+        let missing = history
+            .missing_event(2)
+            .map(|it| format!("{it} is missing"));
+        violation.map(|((), what)| what.clone()).or(missing)
+    }
+
+    #[test]
+    fn lost_repeated_or_reordered_event_is_violation() {
+        assert_eq!(violation_after(&[(0, "a"), (1, "b"), (0, "a")]), None);
+        for (deliveries, expected) in [
+            (&[(0, "a")][..], "the event 1 of key \"k\" is missing"),
+            (&[(1, "b"), (0, "a")], "arrives in place of"),
+            (&[(0, "a"), (1, "a")], "share the idempotency key"),
+            (&[(0, "a"), (1, "b"), (1, "c")], "arrives more often"),
+        ] {
+            let violation = violation_after(deliveries).unwrap_or_default();
+            assert!(violation.contains(expected), "{deliveries:?}: {violation}");
+        }
+    }
 }

@@ -15,6 +15,8 @@ use super::history::History;
 use super::program::{Command, Program, Storage};
 use crate::instance::{decode, encode, successor};
 
+/// The time before the first fault and the first change, in which the cluster gets some state.
+pub(super) const WARM_UP: Duration = Duration::from_secs(3);
 /// Maximum pause between two requests of a client, in milliseconds.
 const PAUSE_MILLIS_MAX: u64 = 200;
 /// Maximum pause between two changes of an operator, in milliseconds.
@@ -173,10 +175,12 @@ impl<K: Storage> Member<K> {
     /// waits for long, so the changes overlap.
     pub(super) async fn run_operator(self) {
         let mut rng = self.process.random("operator");
+        let process = &self.process;
+        process.sleep(WARM_UP.saturating_sub(process.now())).await;
         while self.pause(&mut rng, CHANGE_PAUSE_MILLIS_MAX).await {
             let ranges = self.partitions.map().partitions().len();
             let change = async {
-                if ranges < RANGES_MAX && rng.one_in(2) {
+                if ranges < RANGES_MAX && rng.one_in(3) {
                     self.split(&mut rng).await
                 } else {
                     self.move_replica(&mut rng).await

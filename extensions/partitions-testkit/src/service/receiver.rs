@@ -26,7 +26,7 @@ where
     S: Partition,
 {
     let mut rng = process.random("outbox");
-    let send = move |delivery| {
+    let send = move |delivery: Delivery<Event>| {
         let has_faults = !process.is_recovery_phase();
         let is_slow = has_faults && rng.one_in(FAULT_ONE_IN);
         let delay = Duration::from_millis(rng.below(if is_slow { 3000 } else { 10 }));
@@ -35,7 +35,10 @@ where
         let history = recorder.history.clone();
         async move {
             process.sleep(delay).await;
-            history.lock().receive(delivery)?;
+            let key = &delivery.idempotency_key;
+            history
+                .lock()
+                .receive(&delivery.event, key, delivery.fencing_token)?;
             if is_response_lost {
                 Err("the response is lost")
             } else {
@@ -48,25 +51,24 @@ where
 
 impl<S: Partition> History<S> {
     /// Checks a delivery, and accepts it unless its token is stale.
-    fn receive(&mut self, delivery: Delivery<Event>) -> Result<(), &'static str> {
-        let Delivery {
-            event,
-            idempotency_key,
-            fencing_token,
-            ..
-        } = delivery;
+    pub(super) fn receive(
+        &mut self,
+        event: &Event,
+        idempotency_key: &str,
+        fencing_token: u64,
+    ) -> Result<(), &'static str> {
         let highest = self.tokens.entry(event.key.clone()).or_default();
         if fencing_token < *highest {
             self.findings.count("stale fencing tokens rejected");
             return Err("the fencing token is stale");
         }
         *highest = fencing_token;
-        match self.delivered.insert(idempotency_key.clone(), event.clone()) {
-            Some(first) if first == event => self.findings.count("events delivered again"),
+        match self.delivered.insert(idempotency_key.to_owned(), event.clone()) {
+            Some(first) if first == *event => self.findings.count("events delivered again"),
             Some(first) => self.violate(format_args!(
                 "{first} and {event} share the idempotency key {idempotency_key}; a number of the outbox was used again"
             )),
-            None => self.receive_new(&event),
+            None => self.receive_new(event),
         }
         Ok(())
     }

@@ -19,15 +19,13 @@ use quorate_testkit::internal::{Drive, FAULTS, Shared, conclude, failed_start};
 use quorate_testkit::service::{Failed, Report};
 
 use super::history::{CAUSES, History, Recorder};
-use super::member::{Member, Unsuccessful};
+use super::member::{Member, Unsuccessful, WARM_UP};
 use super::program::{Program, Storage};
 use crate::instance::Instance;
 
 const CLUSTER: &str = "service";
 /// The number of hosts: one more than a partition has replicas.
 const HOSTS: u64 = 4;
-/// The time before the first fault, in which the cluster is bootstrapped and gets some state.
-const WARM_UP: Duration = Duration::from_secs(3);
 const FAULT_DURATION: Duration = Duration::from_secs(16);
 /// Timeout of each step after the faults.
 const RECOVERY_MAX: Duration = Duration::from_secs(120);

@@ -8,7 +8,7 @@ use quorate_partitions_testkit::service::{Failed, InMemory, Report, Service};
 use quorate_testkit::requested_seeds;
 
 use crate::database::DiskShop;
-use crate::shop::{BUG, Bug, Query, Shop, any_command, any_key};
+use crate::shop::{BUG, Bug, Command, Query, Shop, any_command, any_key};
 
 const KEYS: u64 = 12;
 
@@ -82,17 +82,28 @@ fn wrong_response_or_answer_is_found() {
 fn broken_database_is_found() {
     let run = |seed| on_disk().run_seed::<Raft>(seed, <_>::default());
     assert_found(run, Bug::ForgetsStock, "the unsplit state");
-    assert_found(run, Bug::ForgetsEventCounter, "event");
+    assert_found(run, Bug::FlushDoesNothing, "`flush` is not durable");
+}
+
+/// Each key has one timer, so no response and no answer shows the loss.
+#[test]
+#[ignore = "takes long"]
+fn lost_timer_is_found() {
+    let service = Service::new_in_memory(
+        Shop::default,
+        |random, _| Command::Order(random.next().to_string().into(), 5000),
+        |_, _| Query::Stock("a".into()),
+    );
+    let run = |seed| service.run_seed::<Raft>(seed, <_>::default());
+    assert_found(run, Bug::ForgetsTimers, "does not fire");
 }
 
 #[test]
 #[ignore = "takes long"]
-fn lost_timer_or_flush_is_found() {
-    let run = |seed| in_memory().run_seed::<Raft>(seed, <_>::default());
-    assert_found(run, Bug::ForgetsTimers, "a timer of the keys");
+fn broken_outbox_on_disk_is_found() {
     let run = |seed| on_disk().run_seed::<Raft>(seed, <_>::default());
-    assert_found(run, Bug::ForgetsEvents, "the event");
-    assert_found(run, Bug::FlushDoesNothing, "host");
+    assert_found(run, Bug::ForgetsEvents, "event");
+    assert_found(run, Bug::ForgetsEventCounter, "event");
 }
 
 #[test]
