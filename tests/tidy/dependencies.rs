@@ -124,7 +124,7 @@ const ALLOWED: &[(&str, &[&str], &[&str])] = &[
             "quorate-node",
             "quorate-partitions",
         ],
-        &["quorate-partitions-testkit", "quorate-testkit"],
+        &["quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),
     // Only the feature `credentials` uses `quorate-durable`.

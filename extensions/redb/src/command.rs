@@ -8,12 +8,14 @@
 //!
 //! So logs, clients and the checks of types between versions see the user's type unchanged.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_consensus_api::{Payload, PayloadError, SerdePayload};
 use quorate_serde_check::{DecodeBudget, PayloadSchema, TypeSchema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::format::{Interval, StoredRow};
+use crate::format::{Interval, RowType, StoredRow};
 
 const MARK: &[u8] = b"\xff\xffredb";
 const ESCAPED: u8 = 0;
@@ -62,6 +64,8 @@ pub(crate) struct PageRows {
     /// The version of the rows.
     pub(crate) version: u32,
     pub(crate) rows: Vec<StoredRow>,
+    /// The type of each table that has rows in this page.
+    pub(crate) types: BTreeMap<Bytes, RowType>,
 }
 
 impl<C> Command<C> {

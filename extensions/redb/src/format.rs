@@ -28,6 +28,9 @@ pub(crate) const ROWS: TableDefinition<Path, &[u8]> = TableDefinition::new("quor
 /// The timers in the order of their times, and the events in the order of their numbers.
 pub(crate) const INDEX: TableDefinition<IndexEntry, ()> =
     TableDefinition::new("quorate-redb/index");
+/// The [`RowType`] of each table.
+pub(crate) const TYPES: TableDefinition<&[u8], StoredType> =
+    TableDefinition::new("quorate-redb/types");
 /// The fields of [`Counters`], and the format.
 pub(crate) const COUNTERS: TableDefinition<&str, u64> =
     TableDefinition::new("quorate-redb/counters");
@@ -40,6 +43,15 @@ pub(crate) const RECORDS: TableDefinition<u32, &[u8]> =
 pub(crate) const TIMERS: &[u8] = b"\xfft";
 /// The table of the events. The ID is the sequence number, and the value is the encoded event.
 pub(crate) const EVENTS: &[u8] = b"\xffe";
+
+/// Returns the name of a table for a message.
+pub(crate) fn shown_name(table: &[u8]) -> String {
+    match table {
+        TIMERS => "the timers".to_owned(),
+        EVENTS => "the events".to_owned(),
+        _ => format!("the table {:?}", String::from_utf8_lossy(table)),
+    }
+}
 
 /// The numbers that describe a whole database.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -87,10 +99,23 @@ pub(crate) fn format_of(view: &ReadTransaction) -> Result<Option<u64>> {
 pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<()> {
     transaction.open_table(ROWS)?;
     transaction.open_table(INDEX)?;
+    transaction.open_table(TYPES)?;
     transaction.open_table(RECORDS)?;
     transaction.open_table(COUNTERS)?.insert("format", FORMAT)?;
     Ok(())
 }
+
+/// The types of the IDs and of the values of a table.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct RowType {
+    /// The `RowId::NAME`.
+    pub(crate) id: Bytes,
+    /// The encoded `TypeSchema` of the values.
+    pub(crate) value: Bytes,
+}
+
+/// The fields of a [`RowType`] in redb.
+pub(crate) type StoredType<'a> = (&'a [u8], &'a [u8]);
 
 /// A row of any table, as a page carries it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -256,6 +281,7 @@ pub(crate) struct Writer<'a> {
     transaction: &'a WriteTransaction,
     pub(crate) rows: Table<'a, Path<'static>, &'static [u8]>,
     pub(crate) index: Table<'a, IndexEntry<'static>, ()>,
+    pub(crate) types: Table<'a, &'static [u8], StoredType<'static>>,
     pub(crate) counters: Counters,
     stored_counters: Counters,
 }
@@ -267,6 +293,7 @@ impl<'a> Writer<'a> {
             transaction,
             rows: transaction.open_table(ROWS)?,
             index: transaction.open_table(INDEX)?,
+            types: transaction.open_table(TYPES)?,
             counters,
             stored_counters: counters,
         })

@@ -10,7 +10,7 @@ use redb::{Key, ReadTransaction, ReadableTable, TableDefinition, Value, WriteTra
 use crate::command::{Command, Internal, Kind, PageRows};
 use crate::database::Redb;
 use crate::format::{
-    COUNTERS, Counters, INDEX, Interval, RECORDS, ROWS, RowsByKey, Writer, successor,
+    COUNTERS, Counters, INDEX, Interval, RECORDS, ROWS, RowsByKey, TYPES, Writer, successor,
 };
 use crate::rows::{Rows, Scope};
 use crate::state::{Migration, State};
@@ -47,6 +47,7 @@ impl<S: State> DiskStateMachine for Redb<S> {
             let transaction = database.begin_durable()?;
             copy(ROWS, &view, &transaction, cancellation)?;
             copy(INDEX, &view, &transaction, cancellation)?;
+            copy(TYPES, &view, &transaction, cancellation)?;
             copy(COUNTERS, &view, &transaction, cancellation)?;
             Ok(transaction.commit()?)
         }))
@@ -158,6 +159,9 @@ pub(crate) fn execute<S: State>(
 }
 
 fn insert_page(writer: &mut Writer<'_>, page: &PageRows) -> Result<()> {
+    for (table, of) in &page.types {
+        writer.declare(table, of)?;
+    }
     page.rows
         .iter()
         .try_for_each(|row| writer.insert(row.path(), &row.value))

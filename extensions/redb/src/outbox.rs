@@ -7,7 +7,7 @@ use redb::ReadableTable;
 use crate::Result;
 use crate::command::{Command, Internal};
 use crate::database::Redb;
-use crate::format::{EVENTS, INDEX, ROWS, Writer, index_of};
+use crate::format::{EVENTS, INDEX, ROWS, RowType, TYPES, Writer, index_of};
 use crate::rows::decode;
 use crate::state::State;
 
@@ -27,12 +27,13 @@ impl<S: State> Outbox<Command<S::Command>> for Redb<S> {
         let view = self.view()?;
         let index = view.open_table(INDEX)?;
         let rows = view.open_table(ROWS)?;
+        RowType::of::<S::Event, u64>().check(EVENTS, &view.open_table(TYPES)?, &rows)?;
         let events = index_of(&index, EVENTS)?.take(count_max).map(|entry| {
             let (entry, _) = entry?;
             let (table, sequence, key, id) = entry.value();
             let event = rows.get((table, key, id))?;
             let event = event.ok_or("the index of the outbox has an event without a row")?;
-            let value = decode("events", key, Bytes::copy_from_slice(event.value()))?;
+            let value = decode(EVENTS, key, Bytes::copy_from_slice(event.value()))?;
             let key = key.to_vec();
             Ok((sequence, Event { key, value }))
         });

@@ -1,11 +1,15 @@
 //! [`Redb`] as a partition: the keys of its commands, its pages, its size and its middle.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 use quorate_partitions::{DiskPartition, Key, KeyRange, Page, PartitionedOutbox};
+use redb::ReadableTable;
 
 use crate::Result;
 use crate::command::{Command, Internal, Kind, PageRows};
 use crate::database::Redb;
-use crate::format::{Counters, Interval, ROWS, RowsByKey, StoredRow, bytes_of};
+use crate::format::{Counters, Interval, ROWS, RowType, RowsByKey, StoredRow, TYPES, bytes_of};
 use crate::outbox::Event;
 use crate::state::State;
 
@@ -47,8 +51,19 @@ impl<S: State> DiskPartition for Redb<S> {
             bytes += bytes_of(row.path(), &row.value) + LENGTH_BYTES;
             rows.push(row);
         }
+        let stored_types = view.open_table(TYPES)?;
+        let mut types = BTreeMap::new();
+        for name in BTreeSet::from_iter(rows.iter().map(|row| &row.table)) {
+            let stored = stored_types.get(&name[..])?.ok_or("a table has no type")?;
+            let [id, value] = <[_; 2]>::from(stored.value()).map(Bytes::copy_from_slice);
+            types.insert(name.clone(), RowType { id, value });
+        }
         Ok((!rows.is_empty()).then(|| Page {
-            command: Command::internal(Internal::InsertPage(PageRows { version, rows })),
+            command: Command::internal(Internal::InsertPage(PageRows {
+                version,
+                rows,
+                types,
+            })),
             next,
         }))
     }

@@ -11,7 +11,10 @@ use quorate_node::DiskError;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, WriteTransaction};
 
 use crate::Result;
-use crate::format::{Counters, EVENTS, Interval, Path, ROWS, Range, TIMERS, Writer};
+use crate::format::{
+    Counters, EVENTS, Interval, Path, ROWS, Range, RowType, StoredType, TIMERS, TYPES, Writer,
+    shown_name,
+};
 use crate::state::State;
 use crate::table::{Address, Row, RowId, Table};
 
@@ -30,6 +33,7 @@ pub struct Rows<'a, S> {
 enum Access<'a> {
     Read {
         rows: ReadOnlyTable<Path<'static>, &'static [u8]>,
+        types: ReadOnlyTable<&'static [u8], StoredType<'static>>,
         version: u32,
     },
     Write(Writer<'a>),
@@ -66,6 +70,7 @@ impl<'a, S> Rows<'a, S> {
     pub(crate) fn reading(view: &ReadTransaction, scope: Scope) -> Result<Self> {
         let access = Access::Read {
             rows: view.open_table(ROWS)?,
+            types: view.open_table(TYPES)?,
             version: Counters::of(view)?.version,
         };
         Ok(Self::new(access, scope))
@@ -108,6 +113,23 @@ impl<'a, S> Rows<'a, S> {
         self.writer()
     }
 
+    /// Fails if `table` has rows of another type.
+    pub(crate) fn check_type<V: Payload, I: RowId>(&self, table: &[u8]) -> Result<()> {
+        let own = RowType::of::<V, I>();
+        match &self.access {
+            Access::Read { rows, types, .. } => own.check(table, types, rows),
+            Access::Write(writer) => own.check(table, &writer.types, &writer.rows),
+        }
+        .map(drop)
+    }
+
+    /// Inserts a row whose value, or whose ID for a timer, has the type `V`.
+    fn insert<V: Payload, I: RowId>(&mut self, path: Path<'_>, value: &[u8]) -> Result<()> {
+        let writer = self.writer_of(path.1)?;
+        writer.declare(path.0, &RowType::of::<V, I>())?;
+        writer.insert(path, value)
+    }
+
     pub(crate) fn stored(&self, path: Path<'_>) -> Result<Option<Bytes>> {
         self.scope.check(path.1)?;
         let value = match &self.access {
@@ -136,35 +158,44 @@ impl<S: State> Rows<'_, S> {
     }
 
     /// Returns the value of a row.
-    pub fn get<V: Payload, I>(&self, table: Table<V, I>, at: impl Address<I>) -> Result<Option<V>> {
+    pub fn get<V: Payload, I: RowId>(
+        &self,
+        table: Table<V, I>,
+        at: impl Address<I>,
+    ) -> Result<Option<V>> {
         let (key, id) = at.parts();
+        self.check_type::<V, I>(table.name.as_bytes())?;
         let value = self.stored((table.name.as_bytes(), key, &id))?;
-        value.map(|it| decode(table.name, key, it)).transpose()
+        value
+            .map(|it| decode(table.name.as_bytes(), key, it))
+            .transpose()
     }
 
     /// Inserts or replaces a row.
-    pub fn put<V: Payload, I>(
+    pub fn put<V: Payload, I: RowId>(
         &mut self,
         table: Table<V, I>,
         at: impl Address<I>,
         value: &V,
     ) -> Result<()> {
         let (key, id) = at.parts();
-        let value = encode(table.name, key, value)?;
-        self.writer_of(key)?
-            .insert((table.name.as_bytes(), key, &id), &value)
+        let value = encode(table.name.as_bytes(), key, value)?;
+        self.insert::<V, I>((table.name.as_bytes(), key, &id), &value)
     }
 
     /// Removes a row, and returns its value.
-    pub fn remove<V: Payload, I>(
+    pub fn remove<V: Payload, I: RowId>(
         &mut self,
         table: Table<V, I>,
         at: impl Address<I>,
     ) -> Result<Option<V>> {
         let (key, id) = at.parts();
+        self.check_type::<V, I>(table.name.as_bytes())?;
         let writer = self.writer_of(key)?;
         let value = writer.remove((table.name.as_bytes(), key, &id))?;
-        value.map(|it| decode(table.name, key, it)).transpose()
+        value
+            .map(|it| decode(table.name.as_bytes(), key, it))
+            .transpose()
     }
 
     /// Returns the rows of `key` whose IDs are in `ids`, in the order of their IDs.
@@ -175,6 +206,7 @@ impl<S: State> Rows<'_, S> {
         ids: impl RangeBounds<I>,
     ) -> Result<impl DoubleEndedIterator<Item = Result<Row<V, I>>>> {
         self.scope.check(key.as_ref())?;
+        self.check_type::<V, I>(table.name.as_bytes())?;
         let ids = Interval::of(
             ids.start_bound().map(I::to_bytes),
             ids.end_bound().map(I::to_bytes),
@@ -199,6 +231,7 @@ impl<S: State> Rows<'_, S> {
             )
             .into());
         }
+        self.check_type::<V, I>(table.name.as_bytes())?;
         let keys = Interval::of(keys.start_bound(), keys.end_bound());
         let rows = keys.as_keys(table.name.as_bytes(), |paths| self.range(paths))?;
         Ok(decoded(table, rows))
@@ -213,15 +246,15 @@ impl<S: State> Rows<'_, S> {
         due: LogTime,
     ) -> Result<()> {
         let key = key.as_ref();
-        let id = encode("timers", key, timer)?;
-        self.writer_of(key)?
-            .insert((TIMERS, key, &id), &due.0.to_be_bytes())
+        let id = encode(TIMERS, key, timer)?;
+        self.insert::<S::Timer, ()>((TIMERS, key, &id), &due.0.to_be_bytes())
     }
 
     /// Removes a timer of `key`. Returns `false` if it was not set.
     pub fn cancel_timer(&mut self, key: impl AsRef<[u8]>, timer: &S::Timer) -> Result<bool> {
         let key = key.as_ref();
-        let id = encode("timers", key, timer)?;
+        let id = encode(TIMERS, key, timer)?;
+        self.check_type::<S::Timer, ()>(TIMERS)?;
         Ok(self.writer_of(key)?.remove((TIMERS, key, &id))?.is_some())
     }
 
@@ -229,11 +262,10 @@ impl<S: State> Rows<'_, S> {
     /// in order.
     pub fn emit(&mut self, key: impl AsRef<[u8]>, event: &S::Event) -> Result<()> {
         let key = key.as_ref();
-        let event = encode("events", key, event)?;
-        let writer = self.writer_of(key)?;
-        let sequence = writer.counters.last_event.checked_add(1);
+        let event = encode(EVENTS, key, event)?;
+        let sequence = self.writer()?.counters.last_event.checked_add(1);
         let sequence = sequence.ok_or("the events have used all sequence numbers")?;
-        writer.insert((EVENTS, key, &sequence.to_be_bytes()), &event)
+        self.insert::<S::Event, u64>((EVENTS, key, &sequence.to_be_bytes()), &event)
     }
 
     /// Removes the undelivered events of `key` up to and including the sequence number `last`. Use
@@ -292,30 +324,36 @@ fn decoded<V: Payload, I: RowId>(
         let (_, key, id) = path.value();
         Ok(Row {
             key: key.to_vec(),
-            id: I::from_bytes(id).map_err(|error| changed_type::<I>(table.name, key, &error))?,
-            value: decode(table.name, key, Bytes::copy_from_slice(value.value()))?,
+            id: I::from_bytes(id)
+                .map_err(|error| undecodable::<I>(table.name.as_bytes(), key, &error))?,
+            value: decode(
+                table.name.as_bytes(),
+                key,
+                Bytes::copy_from_slice(value.value()),
+            )?,
         })
     })
 }
 
-fn encode(table: &str, key: &[u8], value: &impl Payload) -> Result<BytesMut> {
+fn encode(table: &[u8], key: &[u8], value: &impl Payload) -> Result<BytesMut> {
     let mut bytes = BytesMut::new();
     value.encode(&mut bytes).map_err(|error| {
         let key = Quoted(key);
-        format!("a value of the key {key} cannot be stored in `{table}`: {error}")
+        let table = shown_name(table);
+        format!("a value of the key {key} cannot be stored in {table}: {error}")
     })?;
     Ok(bytes)
 }
 
-pub(crate) fn decode<V: Payload>(table: &str, key: &[u8], bytes: Bytes) -> Result<V> {
-    V::decode(bytes).map_err(|error| changed_type::<V>(table, key, &error))
+pub(crate) fn decode<V: Payload>(table: &[u8], key: &[u8], bytes: Bytes) -> Result<V> {
+    V::decode(bytes).map_err(|error| undecodable::<V>(table, key, &error))
 }
 
-fn changed_type<T>(table: &str, key: &[u8], error: &dyn fmt::Display) -> DiskError {
+fn undecodable<T>(table: &[u8], key: &[u8], error: &dyn fmt::Display) -> DiskError {
     format!(
-        "a row of the key {} in `{table}` is no `{}` ({error}); keep the type that has written it, \
-         and migrate the rows to a new table",
+        "a row of the key {} in {} is no `{}` ({error}); use the program that has written it",
         Quoted(key),
+        shown_name(table),
         type_name::<T>()
     )
     .into()

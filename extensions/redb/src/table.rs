@@ -20,8 +20,8 @@ use crate::Result;
 /// const PAYMENTS: Table<i64, u64> = Table::new("payments");
 /// ```
 ///
-/// Values are encoded like commands, in at most 64 MiB. The database does not store their type, so
-/// you may only add variants to it. For any other change, migrate the rows to a new table.
+/// Values are encoded like commands, in at most 64 MiB. While a table has rows, you may only add
+/// variants to their type. The database stores that type, and refuses any other change.
 pub struct Table<V, I = ()> {
     pub(crate) name: &'static str,
     types: PhantomData<fn() -> (V, I)>,
@@ -64,6 +64,9 @@ pub struct Row<V, I = ()> {
 
 /// The type that tells the rows of one key apart: `()`, `u64` or `String`.
 pub trait RowId: Sized {
+    /// The name of the encoding, which the database stores to detect a change.
+    const NAME: &str;
+
     /// Returns bytes whose order is the order of the IDs.
     fn to_bytes(&self) -> Cow<'_, [u8]>;
 
@@ -72,6 +75,8 @@ pub trait RowId: Sized {
 }
 
 impl RowId for () {
+    const NAME: &str = "()";
+
     fn to_bytes(&self) -> Cow<'_, [u8]> {
         Cow::default()
     }
@@ -85,6 +90,8 @@ impl RowId for () {
 }
 
 impl RowId for u64 {
+    const NAME: &str = "u64";
+
     fn to_bytes(&self) -> Cow<'_, [u8]> {
         self.to_be_bytes().to_vec().into()
     }
@@ -95,6 +102,8 @@ impl RowId for u64 {
 }
 
 impl RowId for String {
+    const NAME: &str = "String";
+
     fn to_bytes(&self) -> Cow<'_, [u8]> {
         self.as_bytes().into()
     }

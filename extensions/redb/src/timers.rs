@@ -50,6 +50,7 @@ pub(crate) fn fire<S: State>(
     at: ApplyContext,
     timers: Vec<TimerName>,
 ) -> Result<()> {
+    rows.check_type::<S::Timer, ()>(TIMERS)?;
     for TimerName { key, id } in timers {
         let rows = rows.within(Scope::of([&key], "a timer can use only its own key"));
         let path = (TIMERS, &key[..], &id[..]);
@@ -57,7 +58,7 @@ pub(crate) fn fire<S: State>(
             && u64::from_bytes(&due)? <= at.time.0
         {
             rows.writer()?.remove(path)?;
-            S::on_timer(rows, at, &key, decode("timers", &key, id)?)?;
+            S::on_timer(rows, at, &key, decode(TIMERS, &key, id)?)?;
         }
     }
     Ok(())

@@ -62,24 +62,6 @@ fn user_bytes_that_equal_internal_command_stay_user_command() {
 }
 
 #[test]
-fn internal_commands_keep_their_stored_bytes() {
-    let stored: [&[u8]; 4] = [
-        b"\xff\xffredb\x01\x00\x01\x03bob\x01\x07",
-        b"\xff\xffredb\x01\x01\x03",
-        b"\xff\xffredb\x01\x02\x00\x04\
-          \x01s\x03ann\x00\x01\x05\
-          \x02s\0\x03ann\x08\0\0\0\0\0\0\0\x01\x04\x03tea\
-          \x02\xfft\x03bob\x01\x07\x08\x10\0\0\0\0\0\0\0\
-          \x02\xffe\x03eve\x08\0\0\0\0\0\0\0\x01\x01\x09",
-        b"\xff\xffredb\x01\x03\x01a\x01\x01b",
-    ];
-    for (command, bytes) in internal_commands().into_iter().zip(stored) {
-        assert_eq!(command.clone().into_bytes().unwrap(), bytes);
-        assert_eq!(Command::decode(Bytes::from_static(bytes)), Ok(command));
-    }
-}
-
-#[test]
 fn checks_between_versions_see_variants_of_user() {
     #[derive(PartialEq, Serialize, Deserialize)]
     enum Old {

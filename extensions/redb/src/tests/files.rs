@@ -5,10 +5,12 @@
 use std::fs;
 use std::path::Path;
 
-use quorate_consensus_api::Outbox;
+use bytes::Bytes;
+use quorate_consensus_api::{Outbox, Payload};
 use quorate_node::OnDisk;
 use redb::{CompactionMode, Database, ReadableTable, TableDefinition};
 
+use super::commands::internal_commands;
 use super::*;
 use crate::EarlierDatabase;
 use crate::format::{COUNTERS, FILE};
@@ -113,7 +115,7 @@ fn earlier_database_is_converted_also_after_failed_attempt() -> Result<()> {
 }
 
 #[test]
-fn database_of_format_1_opens_whole() -> Result<()> {
+fn database_and_commands_of_format_1_are_read_whole() -> Result<()> {
     let current = Temporary::<Accounts<2>>::new();
     current.commit(2, |_| Ok(Vec::new()))?;
     sample_commands()
@@ -125,6 +127,8 @@ fn database_of_format_1_opens_whole() -> Result<()> {
         let copy = Redb::<Accounts<2>>::open(directory)?;
         copy.commit(2, |_| Ok(vec![(7, vec![1])]))?;
         drop(copy);
+        let commands = internal_commands().map(|it| it.into_bytes().unwrap());
+        fs::write(directory.join("commands"), commands.into_bytes()?)?;
         Database::open(directory.join(FILE))?.compact(CompactionMode::Maximum)?;
     }
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/data/format-1");
@@ -135,5 +139,8 @@ fn database_of_format_1_opens_whole() -> Result<()> {
     assert_eq!(stored.next_timer()?, current.next_timer()?);
     assert_eq!(stored.pending(9)?, current.pending(9)?);
     assert_eq!(stored.record(7)?, Some(vec![1]));
+    assert_eq!(stored.read(|rows| rows.get(SUMS, "ann"))?, Some(500));
+    let commands = <[Bytes; 4]>::decode(fs::read(data.join("commands"))?.into())?;
+    assert_eq!(commands.map(Command::decode), internal_commands().map(Ok));
     Ok(())
 }

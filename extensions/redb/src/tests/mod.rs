@@ -7,6 +7,7 @@ mod commands;
 mod files;
 mod pages;
 mod rows;
+mod types;
 
 use std::ops::Deref;
 

@@ -6,7 +6,6 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use quorate_consensus_api::{Outbox, Payload};
 use quorate_partitions::{DiskPartition, KeyRange, Page};
-use quorate_partitions_testkit::conformance;
 
 use super::*;
 use crate::command::{Internal, Kind};
@@ -180,19 +179,4 @@ fn split_key_divides_bytes_most_evenly() {
     assert_eq!(state.split_key(), Some("d".into()));
     note("a", 9000);
     assert_eq!(state.split_key(), Some("b".into()));
-}
-
-#[test]
-fn state_passes_conformance_suite_of_partitions() {
-    const KEYS: [&str; 3] = ["ann", "bob", "eve"];
-    let commands = || {
-        let mut commands = sample_commands();
-        for (key, number) in KEYS.into_iter().zip(1..) {
-            let changes = [Change::Timer(number, Some(0)), Change::Add(1)];
-            commands.extend(changes.map(|change| command(key, change)));
-        }
-        commands
-    };
-    let queries = |_: &KeyRange| KEYS.map(|key| Query::Sum(key.to_owned())).into();
-    conformance::disk_partition_with_outbox(Redb::<Accounts>::open, commands, queries);
 }

@@ -47,17 +47,6 @@ fn undeclared_key_fails_with_remedy_and_changes_nothing() {
 }
 
 #[test]
-fn row_of_another_type_is_error_of_query() {
-    let state = Temporary::<Accounts>::new();
-    let put = |rows: &mut Rows<'_, _>| rows.put(Table::<_>::new("s"), "ann", &(1_u8, 2_u8));
-    state
-        .commit(0, |rows| put(rows).map(|()| Vec::new()))
-        .unwrap();
-    let error = state.query(Query::Sum("ann".to_owned())).unwrap_err();
-    assert!(error.contains("\"ann\" in `s` is no `u64`"), "{error}");
-}
-
-#[test]
 fn list_and_scan_keep_their_bounds() -> Result<()> {
     let state = Temporary::<Accounts>::new();
     for key in ["a", "a\0", "b"] {
