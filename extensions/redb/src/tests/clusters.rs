@@ -32,7 +32,8 @@ async fn single_group_delivers_event_of_timer_and_refuses_internal_commands() ->
     .start_async()
     .await?;
     node.wait_for_leader().await?;
-    let client = Client::with_config(InProcess::members([node.clone()]), ClientConfig::default());
+    let client: Client<OnDisk<Redb<Accounts>>> =
+        Client::with_config(InProcess::members([node.clone()]), ClientConfig::default());
     assert_eq!(client.execute(&command("ann", Change::Add(5))).await?, 5);
     for internal in internal_commands() {
         let refused = client.execute(&internal).await;
