@@ -131,7 +131,7 @@ fn database_and_commands_of_format_1_are_read_whole() -> Result<()> {
         fs::write(directory.join("commands"), commands.into_bytes()?)?;
         Database::open(directory.join(FILE))?.compact(CompactionMode::Maximum)?;
     }
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/data/format-1");
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/data/a933300d");
     let directory = tempfile::tempdir()?;
     fs::copy(data.join(FILE), directory.path().join(FILE))?;
     let stored = Temporary::<Accounts<2>>::open(directory);
