@@ -8,8 +8,6 @@
 //!
 //! So logs, clients and the checks of types between versions see the user's type unchanged.
 
-use std::collections::BTreeMap;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_consensus_api::{Payload, PayloadError, SerdePayload};
 use quorate_serde_check::{DecodeBudget, PayloadSchema, TypeSchema};
@@ -65,7 +63,7 @@ pub(crate) struct PageRows {
     pub(crate) version: u32,
     pub(crate) rows: Vec<StoredRow>,
     /// The type of each table that has rows in this page.
-    pub(crate) types: BTreeMap<Bytes, RowType>,
+    pub(crate) types: Vec<(Bytes, RowType)>,
 }
 
 impl<C> Command<C> {

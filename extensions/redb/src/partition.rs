@@ -1,6 +1,6 @@
 //! [`Redb`] as a partition: the keys of its commands, its pages, its size and its middle.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_partitions::{DiskPartition, Key, KeyRange, Page, PartitionedOutbox};
@@ -52,11 +52,11 @@ impl<S: State> DiskPartition for Redb<S> {
             rows.push(row);
         }
         let stored_types = view.open_table(TYPES)?;
-        let mut types = BTreeMap::new();
+        let mut types = Vec::new();
         for name in BTreeSet::from_iter(rows.iter().map(|row| &row.table)) {
             let stored = stored_types.get(&name[..])?.ok_or("a table has no type")?;
             let [id, value] = <[_; 2]>::from(stored.value()).map(Bytes::copy_from_slice);
-            types.insert(name.clone(), RowType { id, value });
+            types.push((name.clone(), RowType { id, value }));
         }
         Ok((!rows.is_empty()).then(|| Page {
             command: Command::internal(Internal::InsertPage(PageRows {
