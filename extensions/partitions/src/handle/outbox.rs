@@ -195,6 +195,8 @@ impl<S: Partition + PartitionedOutbox<S::Command>> OutboxSource for ShardOutbox<
     }
 
     async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
+        // Fails if an event has reused a number during the deliveries. The command would delete it.
+        self.read(1).await?;
         let epoch = self.epoch.get().copied().unwrap_or_default();
         let command = ShardCommand::of_acknowledgement(
             Acknowledged { epoch, sequence },

@@ -94,7 +94,8 @@ fn event_with_key_of_another_partition_is_delivered() {
     assert_no_violation("in memory", wrong_key());
 }
 
-/// The new group of a split gives its first event a number that the old group has used.
+/// The new group of a split gives its events numbers that the old group has used, while it delivers
+/// the events of that group.
 pub(in crate::tests) fn kept_counter() -> Violations {
     let mut cluster = MailCluster::<Disk>::quiet(43, 3);
     cluster.write("am");
@@ -104,8 +105,16 @@ pub(in crate::tests) fn kept_counter() -> Violations {
     MISTAKE.set(Some(Mistake::KeepsCounter));
     cluster.split("i");
     MISTAKE.set(None);
+    let mut receiver = cluster.outside.get();
+    receiver.hold_value = Some(receiver.requests[3].value);
+    (receiver.is_holding, receiver.is_down) = (true, false);
+    drop(receiver);
+    cluster.world.sim.run_for(2 * SECOND);
+    assert_eq!(cluster.outside.get().hold_value, None, "a delivery is held");
     cluster.write("p");
-    cluster.outside.get().is_down = false;
+    cluster.outside.get().is_holding = false;
+    cluster.world.sim.run_for(SECOND);
+    cluster.write("p");
     // The problem appears after 10 s, with the next attempt, which may take 10 s more.
     cluster.world.run_for(25 * SECOND);
     let (stuck, violations) = (cluster.stuck_outbox(), cluster.violations());
