@@ -99,6 +99,8 @@ fn restore_beside_host_4(
         world.sim.crash(4);
     }
     (1..=3).for_each(|host| world.wipe(host));
+    // An empty host joins the first cluster whose leader calls it, so host 4 must step down first.
+    world.sim.run_for(5 * SECOND);
     // The backup has all writes.
     let writes = mem::take(&mut world.history().writes);
     *world.history() = History::default();
