@@ -39,7 +39,7 @@ impl Span {
     }
 
     /// Returns the smallest range that contains the span.
-    pub(crate) fn bounds(&self) -> KeyRange {
+    pub fn bounds(&self) -> KeyRange {
         self.range().cloned().unwrap_or_else(KeyRange::all)
     }
 
