@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate::NodeId;
 use quorate::host::GroupId;
+use quorate::internal::program_name;
 use quorate_partitions::{Error, Key, Map, Move};
 use quorate_program::Explanation;
 use serde_json::{Value, json};
@@ -21,7 +22,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of moves in the text of a plan. The JSON has all moves.
 const MOVES_SHOWN_MAX: usize = 50;
 /// The command that executes the plan, as messages quote it.
-const RUN_PLAN: &str = "`quorate partitions plan --run`";
+
+fn run_plan() -> String {
+    format!("`{} partitions plan --run`", program_name())
+}
 
 pub(super) async fn split(cluster: &Cluster<'_>, at: Key) -> Result<(), Failure> {
     with_spinner("the range is split", cluster.admin.split(at.clone())).await?;
@@ -60,14 +64,16 @@ pub(super) async fn add_host(
 ) -> Result<(), Failure> {
     cluster.admin.add_host(host, address).await?;
     cluster.print_done(&format!(
-        "Host {host} belongs to the cluster. {RUN_PLAN} gives it replicas."
+        "Host {host} belongs to the cluster. {} gives it replicas.",
+        run_plan()
     ))
 }
 
 pub(super) async fn drain(cluster: &Cluster<'_>, host: NodeId) -> Result<(), Failure> {
     cluster.admin.drain(host).await?;
     cluster.print_done(&format!(
-        "Host {host} is draining. {RUN_PLAN} moves its replicas away."
+        "Host {host} is draining. {} moves its replicas away.",
+        run_plan()
     ))
 }
 
@@ -135,7 +141,7 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
             json!({ "moves": plan.moves().iter().map(step).collect::<Value>(), "has_run": should_run })
         ),
         (false, false, _) => String::new(),
-        (false, true, false) => format!("Nothing has moved. {RUN_PLAN} executes the plan.\n"),
+        (false, true, false) => format!("Nothing has moved. {} executes the plan.\n", run_plan()),
         (false, true, true) => "All moves are complete.\n".to_owned(),
     };
     print(&text).map_err(|text| Failure {
@@ -161,7 +167,7 @@ pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(),
         };
         if start.elapsed() >= timeout {
             return Err(Explanation::new(format!("timed out: {reason}"))
-                .with_remedy("`quorate partitions` shows the details")
+                .with_remedy(format!("`{} partitions` shows the details", program_name()))
                 .into());
         }
         if !cluster.options.json && shown != reason {
