@@ -21,8 +21,8 @@ use crate::text::printable;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of moves in the text of a plan. The JSON has all moves.
 const MOVES_SHOWN_MAX: usize = 50;
-/// The command that executes the plan, as messages quote it.
 
+/// Returns the command that executes the plan, as messages quote it.
 fn run_plan() -> String {
     format!("`{} partitions plan --run`", program_name())
 }
