@@ -1,6 +1,18 @@
 //! Shopping carts that become orders after two seconds. All state belongs to a user, so the same
 //! code runs as a single group (`bin/carts.rs`) and as partitions (`bin/partitioned_carts.rs`).
 //!
+//! | part | what it does |
+//! |---|---|
+//! | [`Carts`] | adds items, and sets a timer that turns a cart into an event |
+//! | [`deliver`] | appends each event to the file of orders |
+//! | [`ordered_items`] | reads that file, and drops repeated deliveries |
+//!
+//! ```text
+//! cargo run -p carts --bin partitioned-carts -- dev
+//! curl -d '{"user": "ann", "item": "tea"}' -H 'Idempotency-Key: 1' localhost:8000/v1/commands
+//! curl -d '"ann"' localhost:8000/v1/queries
+//! ```
+//!
 //! `docs/partitions-tutorial.md` runs both programs, and `tests/nemesis` runs the hosts under faults.
 
 use std::path::PathBuf;

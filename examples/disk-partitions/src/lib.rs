@@ -4,6 +4,13 @@
 //! `RemotePartitions<OnDisk<Texts>>`. It proposes a [`Command::Transaction`], or sends a list of keys
 //! as a query. All keys of a request must be in the same partition.
 //!
+//! ```text
+//! cargo run -p disk-partitions -- dev
+//! cargo run -p disk-partitions -- call '{"Transaction": [["pears", {"Put": "green"}]]}'
+//! cargo run -p disk-partitions -- partitions split p
+//! cargo run -p disk-partitions -- query '["pears"]'
+//! ```
+//!
 //! `docs/partitions.md` has the commands that start three hosts. `tests/nemesis` runs the hosts under
 //! faults.
 
