@@ -4,6 +4,14 @@
 //! `RemotePartitions<OnDisk<Texts>>`. It proposes a [`Command::Transaction`], or sends a list of keys
 //! as a query. All keys of a request must be in the same partition.
 //!
+//! | part | responsibility |
+//! |---|---|
+//! | [`TextState`] | the domain logic: the keys of each request, the commands and the queries |
+//! | [`Redb`] | transactions, flushes, copies for new replicas, digests, and the pages of splits and backups |
+//!
+//! After a crash, redb reverts to its last flush, and the replica applies the later entries of its
+//! log again. The first start converts the databases of a release before 0.1.4.
+//!
 //! `docs/partitions.md` has the commands that start three hosts. `tests/nemesis` runs the hosts under
 //! faults.
 

@@ -13,7 +13,7 @@
 //! | `state`, `rows`, `table` | What the user implements, and what that code reads and writes. |
 //! | `command` | The user's commands and the crate's own commands, in one type. |
 //! | `format` | The tables in redb, and the only code that changes rows. |
-//! | `types` | The check of a table's types against those that have written its rows. |
+//! | `type_check` | The check of a table's types against those that have written its rows. |
 //! | `database`, `cache`, `earlier` | Opening a database, its cache, and the conversion of another layout. |
 //! | `machine` | Transactions, migrations, copies, digests and queries. |
 //! | `timers`, `outbox` | The rows that fire, and the rows that are delivered. |
@@ -34,7 +34,7 @@ mod table;
 #[cfg(all(test, feature = "partitions"))]
 mod tests;
 mod timers;
-mod types;
+mod type_check;
 
 pub use command::{Command, SerdeCommand};
 pub use database::Redb;

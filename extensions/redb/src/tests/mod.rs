@@ -2,12 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue panics")]
 
+mod changed_types;
 mod clusters;
 mod commands;
 mod files;
 mod pages;
 mod rows;
-mod types;
 
 use std::ops::Deref;
 
