@@ -11,6 +11,14 @@
 //! cargo run -p disk-partitions -- query '["pears"]'
 //! ```
 //!
+//! | part | responsibility |
+//! |---|---|
+//! | [`TextState`] | the domain logic: the keys of each request, the commands and the queries |
+//! | [`Redb`] | transactions, flushes, copies for new replicas, digests, and the pages of splits and backups |
+//!
+//! After a crash, redb reverts to its last flush, and the replica applies the later entries of its
+//! log again. The first start converts the databases of a release before 0.1.4.
+//!
 //! `docs/partitions.md` has the commands that start three hosts. `tests/nemesis` runs the hosts under
 //! faults.
 
