@@ -24,7 +24,8 @@
 //! * Each timer of the unsplit state fires, if it becomes due during the run.
 //! * With [`with_outbox`](Service::with_outbox), each event of the unsplit state arrives, in the
 //!   order of its key, and always with the same idempotency key. No other event arrives.
-//! * No database fails, and after the faults every host catches up and commits a command.
+//! * No database fails, and no split is abandoned.
+//! * After the faults, every host catches up and commits a command.
 //!
 //! State that no command or query reads is not compared. The [conformance suite](crate::conformance)
 //! does that.

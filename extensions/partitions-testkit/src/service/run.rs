@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use quorate_consensus_api::{Engine, GroupId, LogTime, NodeId};
 use quorate_node::NodeConfig;
 use quorate_node::internal::caught;
-use quorate_partitions::{Map, PartitionsBuilder, PartitionsConfig};
+use quorate_partitions::{Key, Map, PartitionsBuilder, PartitionsConfig};
 use quorate_testkit::Random;
 use quorate_testkit::hosts::{Boot, BootError, Scenario, Setup, Simulation, WALL_START};
 use quorate_testkit::internal::{Drive, FAULTS, Shared, conclude, failed_start};
@@ -79,6 +79,7 @@ pub(super) fn run<K: Storage, E: Engine>(
         rng,
         placements: BTreeMap::new(),
         epoch: 0,
+        splits: Vec::new(),
     };
     let result = run.run(Run::execute);
     let history = run.history.lock();
@@ -181,6 +182,8 @@ struct Run<K: Storage> {
     placements: BTreeMap<GroupId, Vec<NodeId>>,
     /// The epoch of the newest map so far.
     epoch: u64,
+    /// The keys of the splits in progress in that map.
+    splits: Vec<Key>,
 }
 
 impl<K: Storage> Scenario for Run<K> {
@@ -202,7 +205,7 @@ impl<K: Storage> Scenario for Run<K> {
         let members = (1..=HOSTS).filter_map(|host| self.simulation.app(host));
         let maps = members.map(|member| member.partitions.map());
         if let Some(map) = maps.max_by_key(|map| map.epoch()) {
-            self.count_changes(&map);
+            self.follow(&map);
         }
     }
 }
@@ -236,12 +239,34 @@ impl<K: Storage> Run<K> {
         resume_unwind(Box::new(cause))
     }
 
+    fn follow(&mut self, map: &Map) {
+        if map.epoch() > self.epoch {
+            self.epoch = map.epoch();
+            self.check_splits(map);
+            self.count_changes(map);
+        }
+    }
+
+    /// Fails the run if a split has ended without a new range. No fault of a run causes that.
+    fn check_splits(&mut self, map: &Map) {
+        let splits = map.partitions().iter().filter_map(|it| it.split.as_ref());
+        let splits: Vec<Key> = splits.map(|split| split.at.clone()).collect();
+        let begins_range = |at: &Key| {
+            let partition = map.partition_of(at.as_ref());
+            let range = partition.and_then(|partition| partition.span.range());
+            range.is_some_and(|range| range.start == *at)
+        };
+        let is_abandoned = |at: &&Key| !splits.contains(at) && !begins_range(at);
+        if let Some(at) = self.splits.iter().find(is_abandoned) {
+            self.fail(format!(
+                "the split at {at} is abandoned, because it would lose pending events, a key is too large, or the temporary directory lacks space; the conformance suite names a broken rule"
+            ));
+        }
+        self.splits = splits;
+    }
+
     /// Counts the splits and the moves that `map` has completed.
     fn count_changes(&mut self, map: &Map) {
-        if map.epoch() <= self.epoch {
-            return;
-        }
-        self.epoch = map.epoch();
         let findings = &mut self.history.lock().findings;
         for partition in map.partitions() {
             let Some(placement) = map.placement(partition.group).filter(|it| it.is_settled())

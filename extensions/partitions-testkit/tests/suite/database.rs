@@ -69,7 +69,9 @@ impl DiskStateMachine for DiskShop {
     }
 
     fn flush(&self) -> Result<(), DiskError> {
-        if !has(Bug::FlushDoesNothing) {
+        let is_of_replica = self.path.to_string_lossy().contains("/db-");
+        let has_keys = !self.tables().0.all_keys().is_empty();
+        if !(has(Bug::FlushDoesNothing) && is_of_replica && has_keys) {
             fs::write(&self.path, self.tables().clone().into_bytes()?)?;
         }
         Ok(())

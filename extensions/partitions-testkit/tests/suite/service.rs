@@ -82,6 +82,12 @@ fn wrong_response_or_answer_is_found() {
 fn broken_database_is_found() {
     let run = |seed| on_disk().run_seed::<Raft>(seed, <_>::default());
     assert_found(run, Bug::ForgetsStock, "the unsplit state");
+}
+
+#[test]
+#[ignore = "takes long"]
+fn flush_without_effect_is_found() {
+    let run = |seed| on_disk().run_seed::<Raft>(seed, <_>::default());
     assert_found(run, Bug::FlushDoesNothing, "`flush` is not durable");
 }
 
@@ -101,8 +107,14 @@ fn lost_timer_is_found() {
 #[test]
 #[ignore = "takes long"]
 fn broken_outbox_on_disk_is_found() {
-    let run = |seed| on_disk().run_seed::<Raft>(seed, <_>::default());
-    assert_found(run, Bug::ForgetsEvents, "event");
+    let service = Service::new_on_disk(
+        DiskShop::open,
+        |random, _| Command::Announce(any_key(random, KEYS)),
+        |_, _| Query::Stock("a".into()),
+    )
+    .with_outbox();
+    let run = |seed| service.run_seed::<Raft>(seed, <_>::default());
+    assert_found(run, Bug::ForgetsEvents, "would lose pending events");
     assert_found(run, Bug::ForgetsEventCounter, "event");
 }
 

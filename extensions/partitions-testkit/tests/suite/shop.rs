@@ -41,6 +41,7 @@ pub(crate) enum Bug {
     DeletionDeclaresKeys,
     PageMakesNoProgress,
     SignedRecordKeys,
+    /// The flush of a replica's database does nothing once the database has keys.
     FlushDoesNothing,
 }
 
