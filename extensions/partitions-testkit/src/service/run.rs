@@ -31,6 +31,8 @@ const FAULT_DURATION: Duration = Duration::from_secs(16);
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 /// Timeout of one attempt at such a step.
 const ATTEMPT_MAX: Duration = Duration::from_secs(30);
+/// The time after which a call that waits for the cluster returns the reason.
+const CHANGE_DEADLINE: Duration = Duration::from_secs(20);
 /// The pause between two such attempts.
 const BACKOFF: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -121,7 +123,9 @@ impl<K: Storage> Cluster<K> {
                 .snapshot_every_entries(rng.between(15, 60))
                 .keep_bytes(0)
                 .compare_interval_min(Duration::from_secs(3)),
-            config: PartitionsConfig::default().piece_bytes_max(32 << rng.below(6)),
+            config: PartitionsConfig::default()
+                .change_deadline(CHANGE_DEADLINE)
+                .piece_bytes_max(32 << rng.below(6)),
             drives,
             history: Shared::new(history),
         })
@@ -342,10 +346,27 @@ impl<K: Storage> Run<K> {
         self.run_until(RECOVERY_MAX, |_| task.is_over());
         if task.take().is_none() {
             let cause = cause.lock().clone();
+            let cause = self.problem_of_replica(host).unwrap_or(cause);
             self.fail(format!(
                 "after the faults, host {host} cannot {goal}: {cause}"
             ));
         }
+    }
+
+    /// Returns why some replica is down, according to the report of `host`.
+    fn problem_of_replica(&mut self, host: u64) -> Option<String> {
+        let report = self.simulation.call(host, async |member, process| {
+            let report = member.partitions.report().boxed();
+            process.timeout(ATTEMPT_MAX, report).await?.ok()
+        })??;
+        let mut replicas = report.groups().flat_map(|group| &group.replicas);
+        replicas.find_map(|replica| {
+            let problem = replica.problem.as_ref()?;
+            Some(format!(
+                "a replica on host {} is down: {problem}",
+                replica.host
+            ))
+        })
     }
 
     /// Waits until `problem` finds nothing in the history. Fails the run after the timeout.
