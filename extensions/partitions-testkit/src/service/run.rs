@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use quorate_consensus_api::{Engine, GroupId, LogTime, NodeId};
 use quorate_node::NodeConfig;
 use quorate_node::internal::caught;
+use quorate_partitions::internal::replica_fault;
 use quorate_partitions::{Key, Map, PartitionsBuilder, PartitionsConfig};
 use quorate_testkit::Random;
 use quorate_testkit::hosts::{Boot, BootError, Scenario, Setup, Simulation, WALL_START};
@@ -346,26 +347,18 @@ impl<K: Storage> Run<K> {
         self.run_until(RECOVERY_MAX, |_| task.is_over());
         if task.take().is_none() {
             let cause = cause.lock().clone();
-            let cause = self.problem_of_replica(host).unwrap_or(cause);
+            let cause = self.fault_of_replica().unwrap_or(cause);
             self.fail(format!(
                 "after the faults, host {host} cannot {goal}: {cause}"
             ));
         }
     }
 
-    /// Returns why some replica is down, according to the report of `host`.
-    fn problem_of_replica(&mut self, host: u64) -> Option<String> {
-        let report = self.simulation.call(host, async |member, process| {
-            let report = member.partitions.report().boxed();
-            process.timeout(ATTEMPT_MAX, report).await?.ok()
-        })??;
-        let mut replicas = report.groups().flat_map(|group| &group.replicas);
-        replicas.find_map(|replica| {
-            let problem = replica.problem.as_ref()?;
-            Some(format!(
-                "a replica on host {} is down: {problem}",
-                replica.host
-            ))
+    /// Returns why some replica does not run.
+    fn fault_of_replica(&self) -> Option<String> {
+        (1..=HOSTS).find_map(|host| {
+            let fault = replica_fault(&self.simulation.app(host)?.partitions)?;
+            Some(format!("on host {host}, {fault}"))
         })
     }
 
