@@ -22,10 +22,10 @@ use crate::map_group::MAP_GROUP;
 use crate::map_manager::StartMap;
 use crate::partition::Partition;
 use crate::replica_manager::{Configure, TypedShards};
+use crate::service_versions::ServiceVersions;
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
 use crate::statistics::Statistics;
-use crate::upgrade::ServiceVersions;
 
 /// Default replication factor. Lowered if there are fewer hosts.
 const COPIES: usize = 3;

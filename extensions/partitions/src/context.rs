@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock, RwLockWriteGuard, Weak};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use quorate_consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use quorate_lock::{ignore_poison, lock};
 use quorate_node::internal::NodeInternals;
@@ -15,27 +15,31 @@ use quorate_node::{Node, ReadLevel};
 use quorate_retry::{Backoff, Retry, RetrySafety};
 
 use crate::config::PartitionsConfig;
+use crate::conversion::Converter;
 use crate::erased::{PartitionType, ShardHandle};
 use crate::error::Error;
+use crate::export_table::Exports;
 use crate::host_disk::HostDisk;
-use crate::image::Exports;
 use crate::map::Map;
 use crate::map::change::Change;
 use crate::map::machine::{LatestMap, MapMachine};
 use crate::map_group::MAP_GROUP;
 use crate::map_replica::MapReplica;
-use crate::origins::NumbersIn;
-use crate::replica_manager::Shards;
 use crate::retry::Attempts;
 use crate::routed::Request;
 use crate::rpc::Rpc;
 use crate::rpc::message::Presence;
+use crate::service_versions::ServiceVersions;
+use crate::shard::events::Numbers;
 use crate::shard::request::Reply;
+use crate::span::Span;
 use crate::statistics::Statistics;
 use crate::timer::{cancel_on, sleep_until};
-use crate::upgrade::ServiceVersions;
 
 pub(crate) type Replicas = BTreeMap<GroupId, ShardHandle>;
+
+/// A function that returns the numbers of a replica's events whose keys are in a span.
+pub(crate) type NumbersIn = fn(ShardHandle, Span) -> BoxFuture<'static, Result<Numbers, Error>>;
 
 /// The state that the tasks of one host's partitions share.
 pub(crate) struct HostContext {
@@ -66,8 +70,8 @@ pub(crate) struct HostContext {
     pub(crate) exports: Exports,
     /// Set once this host delivers events, because only the deliverer can name their keys.
     pub(crate) numbers_in: OnceLock<NumbersIn>,
-    /// The source of this host's shards. The replica manager owns it, because it locks a directory.
-    pub(crate) shards: Weak<dyn Shards>,
+    /// The replica manager owns the converter, because it locks a directory.
+    pub(crate) converter: Weak<dyn Converter>,
 }
 
 /// Rarely changing state that one task passes to another task. Each change wakes the waiters of

@@ -17,7 +17,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::erased::ShardHandle;
 use crate::error::Error;
-use crate::image::{ExportId, Exported, Image, Spool};
+use crate::export_table::{ExportId, Exported, Sizes};
+use crate::image::{Image, Spool};
 use crate::key::KeyRange;
 use crate::map::Map;
 use crate::mutation::mutated;
@@ -135,15 +136,6 @@ fn group_after(map: &Map, after: Option<&Span>) -> Result<Option<GroupId>, Error
 pub(crate) fn chunk_bytes(router: &Router, replica: &ShardHandle) -> usize {
     let capacity = chunk_capacity(replica.command_bytes_max());
     router.context.config.piece_bytes_max.min(capacity / 2)
-}
-
-/// The limits of the chunks of an image, in bytes.
-#[derive(Clone, Copy)]
-pub(crate) struct Sizes {
-    /// See [`chunk_bytes`].
-    pub(crate) chunk_bytes: usize,
-    /// The size above which a chunk does not fit into a command.
-    capacity: usize,
 }
 
 impl Sizes {

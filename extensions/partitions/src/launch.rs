@@ -13,10 +13,10 @@ use crate::config::PartitionsConfig;
 use crate::context::HostContext;
 use crate::directory_lock::LockRelease;
 use crate::erased::PartitionType;
+use crate::export_table::Exports;
 use crate::gossip::Gossip;
 use crate::handle::{AnyPartitions, Partitions, listener_factory};
 use crate::host_disk::HostDisk;
-use crate::image::Exports;
 use crate::map::Map;
 use crate::map::layout::Layout;
 use crate::map::machine::LatestMap;
@@ -31,9 +31,10 @@ use crate::router::Router;
 use crate::rpc::Rpc;
 use crate::rpc::identity::IdentityCheck;
 use crate::server::Server;
+use crate::service_versions::ServiceVersions;
 use crate::statistics::Statistics;
 use crate::timer::cancel_on;
-use crate::upgrade::{self, ServiceVersions};
+use crate::upgrade;
 
 /// The host channel that carries the RPCs between routers.
 const CHANNEL: u32 = u32::MAX - 1;
@@ -116,7 +117,7 @@ impl Launch {
             disk,
             exports: Exports::default(),
             numbers_in: OnceLock::new(),
-            shards: Arc::downgrade(&shards),
+            converter: Arc::<dyn Shards>::downgrade(&shards),
         });
         let router = Arc::new(Router::new(context.clone()));
         let listener_factory = listener_factory(host.clone());

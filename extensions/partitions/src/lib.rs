@@ -15,7 +15,7 @@
 //! | `remote` | Clients in other processes, and their service on the client port. |
 //! | `directories` | The databases of partitions on disk. |
 //! | `export`, `import` | The image of a partition, for backups. |
-//! | `upload` | The conversion of a single group's backup to an image. |
+//! | `upload`, `conversion` | The conversion of a single group's backup to an image. |
 //! | `admin` | The requests of operators, in the same process or on the client port. |
 //! | [`backup`] | The steps of a backup and of a restore. |
 //! | `replica_manager` | Starting and removing the replicas of this host. |
@@ -57,12 +57,14 @@ mod builder;
 mod chunks;
 mod config;
 mod context;
+mod conversion;
 mod directories;
 mod directory_lock;
 mod disk_partition;
 mod erased;
 mod error;
 mod export;
+mod export_table;
 mod gossip;
 mod handle;
 mod host_disk;
@@ -94,6 +96,7 @@ mod router;
 mod rpc;
 mod scan;
 mod server;
+mod service_versions;
 mod shard;
 mod slow_replicas;
 mod span;

@@ -1,7 +1,6 @@
 //! Bounds the origins of the events that a group has received, as [`events`](crate::shard::events)
 //! explains.
 
-use futures::future::BoxFuture;
 use quorate_consensus_api::{GroupId, Index};
 use quorate_node::ReadLevel;
 use serde::{Deserialize, Serialize};
@@ -14,9 +13,6 @@ use crate::rpc::procedure::Procedure;
 use crate::shard::events::Numbers;
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::span::Span;
-
-/// A function that returns the numbers of a replica's events whose keys are in a span.
-pub(crate) type NumbersIn = fn(ShardHandle, Span) -> BoxFuture<'static, Result<Numbers, Error>>;
 
 /// Returns the numbers of the events that `group` has received, or `None` if the group does not wait
 /// for their bound.

@@ -21,6 +21,7 @@ use quorate_node::internal::{AnyNode, GroupBuilderInternals, HostInternals, Node
 use quorate_node::{BackupError, Choice, GroupBuilder, Host};
 
 use crate::context::HostContext;
+use crate::conversion::{Converted, Converter, Staged};
 use crate::erased::ShardHandle;
 use crate::error::Error;
 use crate::map::Map;
@@ -30,7 +31,6 @@ use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
 use crate::upgrade::{self, stop_if_outdated};
-use crate::upload::{Converted, Staged};
 
 /// A function that applies the user's options to a group before the group starts.
 pub(crate) type Configure<M, D, E> =
@@ -50,7 +50,7 @@ pub(crate) enum Start {
 
 /// Creates and removes the shards of any state machine, on any engine. Blocking work runs on the
 /// threads of the host of `node`.
-pub(crate) trait Shards: Send + Sync {
+pub(crate) trait Shards: Converter {
     /// Returns the groups that have a directory.
     fn groups(&self) -> Vec<GroupId>;
 
@@ -70,16 +70,6 @@ pub(crate) trait Shards: Send + Sync {
 
     /// Removes the directory of `group`, if it exists.
     fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>>;
-
-    /// See [`Factory::stage`].
-    fn stage(&self, bytes: u64) -> Result<Staged, Failure>;
-
-    /// See [`Factory::convert`].
-    fn convert(
-        &self,
-        backup: Box<dyn Read + Send>,
-        chunk_bytes: usize,
-    ) -> Result<Converted, BackupError>;
 }
 
 /// The shards of the state machine `S`, on the engine `E`.
@@ -135,7 +125,9 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
     fn remove(&self, node: AnyNode, group: GroupId) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move { self.factory.remove(&node, group).await })
     }
+}
 
+impl<S: Partition, D: 'static, E: Choice + 'static> Converter for TypedShards<S, D, E> {
     fn stage(&self, bytes: u64) -> Result<Staged, Failure> {
         self.factory.stage(bytes)
     }

@@ -442,7 +442,10 @@ pub(crate) fn group_by_partition<T>(
 /// Returns the retry safety of a routed request. A partition executes each attempt that reaches it,
 /// unless the request `is_repeatable`.
 fn retry_safety(is_repeatable: bool) -> RetrySafety {
-    if is_repeatable || mutated("router/unknown-outcome-repeated") {
+    if mutated("router/unknown-outcome-repeated") {
+        return RetrySafety::Idempotent;
+    }
+    if is_repeatable {
         return RetrySafety::Idempotent;
     }
     RetrySafety::AtMostOnce

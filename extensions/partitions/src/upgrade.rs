@@ -1,6 +1,6 @@
 //! The version of the service's state machine for the whole cluster.
 //!
-//! Each group agrees on its version in its own log. With `manual_finalize`, a host *allows* its
+//! Each group agrees on its version in its own log. With `manual_finalize`, a host allows its
 //! replicas only the cluster's version, so no group passes that version, and a new group begins at
 //! that version. A finalization is a single entry in the map's log. Each host that applies the entry
 //! allows the new version, so the groups follow without the operator.
@@ -8,9 +8,8 @@
 //! A version on which any group has agreed counts as finalized too, because a map from release
 //! 0.1.3, a map that was recovered, and a map of hosts without `manual_finalize` lack the record.
 
-use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use futures::future::join_all;
 use quorate_consensus_api::health::Findings;
@@ -32,45 +31,11 @@ use crate::mutation::mutated;
 use crate::replica_manager::Shards;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
+use crate::service_versions::Pin;
 
 /// Interval between the checks of a host whose replicas all have the cluster's version, in multiples
 /// of `probe_timeout`.
 const IDLE_TIMEOUTS: u32 = 10;
-
-/// What a host knows about the versions of the service's state machine.
-pub(crate) struct ServiceVersions {
-    /// The host's option `manual_finalize`.
-    is_manual: bool,
-    /// The version that this host runs. On disk, it is unknown until a database is open.
-    program: OnceLock<u32>,
-    limits: Mutex<Limits>,
-}
-
-/// The versions that a host allows.
-#[derive(Default)]
-struct Limits {
-    /// The highest version that is known to be finalized. It never falls.
-    cluster: u32,
-    /// The transfers of pages that this host has begun, by the group that receives them.
-    pins: BTreeMap<GroupId, Pin>,
-}
-
-/// A version that the two groups of a transfer keep until the new group has opened. A database
-/// would not migrate an older page that arrives after its version has risen.
-struct Pin {
-    source: GroupId,
-    version: u32,
-}
-
-impl ServiceVersions {
-    pub(crate) fn new(is_manual: bool, program: Option<u32>) -> Self {
-        Self {
-            is_manual,
-            program: program.map_or_default(OnceLock::from),
-            limits: Mutex::default(),
-        }
-    }
-}
 
 /// Returns the cluster's version, as far as the map and this host's replicas show it.
 pub(crate) fn agreed(context: &HostContext) -> u32 {

@@ -3,33 +3,25 @@
 //!
 //! Only the service can open the database in such a backup, so the file is uploaded to one host.
 
-use std::fs::File;
-use std::io::{self, Read, Seek, Write};
 use std::mem;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use quorate_consensus_api::{Failure, GroupId, NodeId};
-use quorate_durable::internal::Claim;
+use quorate_consensus_api::{GroupId, NodeId};
 use quorate_lock::lock;
-use quorate_node::BackupError;
-use quorate_node::internal::{NodeInternals, ServiceSignature, read_backup_state};
+use quorate_node::internal::NodeInternals;
 use quorate_retry::RetrySafety;
 use serde::{Deserialize, Serialize};
-use tokio::sync::OwnedSemaphorePermit;
 
-use crate::chunks::{ChunkReader, divide};
+use crate::conversion::Converted;
 use crate::error::Error;
-use crate::export::{self, Export, Sizes};
-use crate::image::{ExportId, Image, ImageFormat, Spool};
+use crate::export::{self, Export};
+use crate::export_table::{ExportId, Sizes, Uploaded};
+use crate::image::{Image, ImageFormat};
 use crate::key::KeyRange;
 use crate::map::Map;
-use crate::partition::Partition;
 use crate::router::Router;
 use crate::rpc::procedure::Procedure;
-use crate::shard::events::with_own;
-use crate::shard::factory::Factory;
-use crate::shard::inheritance::Inheritance;
 use crate::span::Span;
 use crate::timer::sleep;
 
@@ -106,103 +98,6 @@ async fn call<P: Procedure>(
     router.call(upload.host, request, deadline).await
 }
 
-/// The received bytes of a file: in memory for partitions in memory, and otherwise on disk.
-pub(crate) enum Staged {
-    Memory(Vec<Bytes>),
-    File(File, Claim),
-}
-
-impl Staged {
-    fn append(&mut self, chunk: Bytes) -> io::Result<()> {
-        match self {
-            Self::Memory(chunks) => chunks.push(chunk),
-            Self::File(file, claim) => {
-                claim.spend(chunk.len() as u64)?;
-                file.write_all(&chunk)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn into_reader(self) -> io::Result<Box<dyn Read + Send>> {
-        Ok(match self {
-            Self::Memory(chunks) => Box::new(ChunkReader::new(chunks)),
-            Self::File(mut file, _) => {
-                file.rewind()?;
-                Box::new(file)
-            }
-        })
-    }
-}
-
-/// The state of an upload on its host, until it is an export.
-pub(crate) enum Uploaded {
-    Receiving {
-        staged: Staged,
-        len: u64,
-        sizes: Sizes,
-        permit: OwnedSemaphorePermit,
-    },
-    Converting,
-    Failed(Error),
-}
-
-/// The state of a single group, as the state of a partition.
-pub(crate) struct Converted {
-    spool: Spool,
-    version: u32,
-    inheritance: Inheritance,
-}
-
-impl<S: Partition> Factory<S> {
-    /// Returns the place for a file of `bytes` bytes. Blocks.
-    pub(crate) fn stage(&self, bytes: u64) -> Result<Staged, Failure> {
-        Ok(match self {
-            Self::Memory(_) => Staged::Memory(Vec::new()),
-            Self::Disk(disk) => {
-                let claim = disk.host_disk().claim(bytes)?;
-                Staged::File(disk.temporary_file()?, claim)
-            }
-        })
-    }
-
-    /// Checks that this service can restore the backup of a single group, and converts it. Blocks.
-    pub(crate) fn convert(
-        &self,
-        backup: Box<dyn Read + Send>,
-        chunk_bytes: usize,
-    ) -> Result<Converted, BackupError> {
-        read_backup_state(&ServiceSignature::of::<S>(), backup, |prefix, data| {
-            let (spool, version) = match self {
-                Self::Disk(disk) => disk.spool_snapshot(prefix.version, data, chunk_bytes)?,
-                Self::Memory(_) if prefix.is_on_disk => {
-                    let cause = "the backup holds a database, and the cluster holds partitions in memory; start the hosts with the state on disk";
-                    return Err(Failure(cause.to_owned()));
-                }
-                Self::Memory(empty) => {
-                    let mut snapshot = Vec::new();
-                    data.read_to_end(&mut snapshot)?;
-                    empty().restore_at(prefix.version, &mut &snapshot[..])?;
-                    (
-                        Spool::in_memory(divide(&snapshot.into(), chunk_bytes)),
-                        prefix.version,
-                    )
-                }
-            };
-            let origins = with_own(prefix.event_origins, prefix.cluster);
-            Ok(Converted {
-                spool,
-                version,
-                inheritance: Inheritance {
-                    origins: S::OUTBOX.is_some().then_some(origins),
-                    copied: Vec::new(),
-                    keys: prefix.keys,
-                },
-            })
-        })
-    }
-}
-
 /// The request to make room for a file of `bytes` bytes on a host of `group`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct BeginUpload {
@@ -224,8 +119,8 @@ impl Procedure for BeginUpload {
         }
         let replica = router.replica_with_leader(group)?;
         let permit = export::reserve(router)?;
-        let shards = context.shards.upgrade().ok_or(Error::Stopped)?;
-        let staged = replica.run_blocking(move || shards.stage(bytes)).await?;
+        let converter = context.converter.upgrade().ok_or(Error::Stopped)?;
+        let staged = replica.run_blocking(move || converter.stage(bytes)).await?;
         let uploaded = Uploaded::Receiving {
             staged: staged.map_err(|failure| cannot_keep(context.id, failure))?,
             len: 0,
@@ -294,7 +189,7 @@ impl Procedure for ConvertUpload {
             return Ok(Some(exported.image.clone()));
         }
         let uploaded = uploaded(router, id)?;
-        let shards = context.shards.upgrade().ok_or(Error::Stopped)?;
+        let converter = context.converter.upgrade().ok_or(Error::Stopped)?;
         let earlier = mem::replace(&mut *lock(&uploaded), Uploaded::Converting);
         match earlier {
             Uploaded::Converting => {}
@@ -312,7 +207,7 @@ impl Procedure for ConvertUpload {
                 let work = move || {
                     let backup = staged.into_reader();
                     let backup = backup.map_err(|error| cannot_keep(host, error))?;
-                    let converted = shards.convert(backup, sizes.chunk_bytes);
+                    let converted = converter.convert(backup, sizes.chunk_bytes);
                     let Converted {
                         spool,
                         version,

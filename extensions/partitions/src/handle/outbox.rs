@@ -22,7 +22,8 @@ use crate::map::placement::Stage;
 use crate::partition::Partition;
 use crate::partitioned_outbox::PartitionedOutbox;
 use crate::shard::Shard;
-use crate::shard::events::{Acknowledged, Numbers, OutboxRead, token_of};
+use crate::shard::events::{Acknowledged, Numbers};
+use crate::shard::outbox::{OutboxRead, token_of};
 use crate::shard::request::ShardCommand;
 use crate::span::Span;
 use crate::timer::cancel_on;
@@ -92,7 +93,7 @@ impl<S: Partition + PartitionedOutbox<S::Command>> Partitions<S> {
     }
 }
 
-/// See [`NumbersIn`](crate::origins::NumbersIn).
+/// See [`NumbersIn`](crate::context::NumbersIn).
 fn numbers_in<S>(replica: ShardHandle, span: Span) -> BoxFuture<'static, Result<Numbers, Error>>
 where
     S: Partition + PartitionedOutbox<S::Command>,

@@ -362,9 +362,10 @@ impl Transfer<'_> {
             return Ok(None);
         };
         // A recovery cannot be abandoned, and a state in memory was checked at the seal.
-        if matches!(self.source, Source::SealedFor(_))
-            && router.context.disk.is_some()
-            && !mutated("reconciler/pages-trusted")
+        let mut is_checked =
+            matches!(self.source, Source::SealedFor(_)) && router.context.disk.is_some();
+        is_checked &= !mutated("reconciler/pages-trusted");
+        if is_checked
             && let Some(loss) = origins::find_loss(router, replica, self.span, &received).await?
         {
             return Err(TransferError::Impossible(loss));

@@ -10,11 +10,7 @@ use quorate_consensus_api::{Index, LogTime};
 use quorate_node::internal::{KeyEntry, KeyHashes, KeyHeader, KeyQueues};
 use serde::{Deserialize, Serialize};
 
-use crate::mutation::mutated;
-use crate::partition::Partition;
-use crate::shard::apply::Applying;
 use crate::shard::events::{Copied, Origins};
-use crate::shard::transfer::Progress;
 
 /// Upper bound of the size of an encoded [`InheritedKey`] without its response, in bytes.
 const KEY_BYTES: usize = 48;
@@ -47,6 +43,16 @@ pub struct InheritedKey {
     hashes: KeyHashes,
     time: LogTime,
     response: Option<Bytes>,
+}
+
+impl From<InheritedKey> for KeyEntry {
+    fn from(key: InheritedKey) -> Self {
+        Self {
+            header: KeyHeader::from_bytes(key.hashes),
+            time: key.time,
+            response: key.response,
+        }
+    }
 }
 
 impl Inheritance {
@@ -85,38 +91,5 @@ impl Inheritance {
             .into_iter()
             .chain(copied)
             .chain(iter::from_fn(next_part))
-    }
-}
-
-impl<S: Partition> Applying<'_, S> {
-    /// Adds `part` to a shard that does not serve yet. Fails with the response to the step.
-    pub(super) fn inherit(&mut self, part: Inherited) -> Result<(), Progress> {
-        match part {
-            Inherited::Origins(origins) => self.metadata.events.inherit(origins),
-            Inherited::Copied(copied) => self.metadata.events.inherit_copied(copied),
-            Inherited::Index(issued) => self.skip_indexes(issued),
-            Inherited::Keys(_) if mutated("shard/keys-not-inherited") => {}
-            Inherited::Keys(keys) => {
-                for key in keys {
-                    let entry = KeyEntry {
-                        header: KeyHeader::from_bytes(key.hashes),
-                        time: key.time,
-                        response: key.response,
-                    };
-                    if !self.keys.inherit(&entry) {
-                        let reason = "the group has no room for more idempotency keys; try again when older keys have expired";
-                        return Err(Progress::Refused(reason.to_owned()));
-                    }
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Forgets the idempotency keys and the events of a state that an import has replaced.
-    pub(super) fn forget_inheritance(&mut self) {
-        // Unlike a new table, this keeps the positions by which a database finds its changed records.
-        self.keys.expire(LogTime(u64::MAX));
-        self.metadata.events.clear();
     }
 }

@@ -40,6 +40,18 @@ pub(crate) struct Metadata {
 }
 
 impl Metadata {
+    /// Returns a number that rises whenever the numbers of the events may begin again: with each
+    /// import, and with each new origin.
+    pub(super) const fn outbox_epoch(&self) -> u64 {
+        self.skipped_indexes.saturating_add(self.events.renewals)
+    }
+
+    /// Returns true if the shard has all its events, and has not bounded their origins.
+    pub(super) fn awaits_bound(&self) -> bool {
+        let is_loaded = matches!(self.import, Some(Import::Loaded { .. }));
+        self.events.has_received() || is_loaded && self.events.is_unbounded()
+    }
+
     /// Returns the keys for which the shard serves commands and queries.
     pub(super) fn served(&self) -> Option<&Span> {
         self.span.as_ref().filter(|_| !self.is_fenced())

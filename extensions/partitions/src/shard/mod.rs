@@ -10,7 +10,9 @@
 //! keys again only after the new group has recorded that it will never open.
 
 mod apply;
+mod apply_events;
 mod apply_import;
+mod apply_inheritance;
 mod apply_transfer;
 pub(crate) mod backend;
 pub(crate) mod contents;
@@ -23,6 +25,7 @@ pub(crate) mod inheritance;
 pub(crate) mod keyed;
 pub(crate) mod metadata;
 pub(crate) mod once;
+pub(crate) mod outbox;
 pub(crate) mod request;
 pub(crate) mod responses;
 pub(crate) mod size;
