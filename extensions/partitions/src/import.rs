@@ -294,8 +294,9 @@ impl Procedure for Inspect {
         let replica = router.replica_with_leader(self.group)?;
         match self.check {
             Check::IsEmpty(span) => {
-                let not_empty =
-                    format!("the partition {span} is not empty; import into a new cluster");
+                let not_empty = format!(
+                    "the partition {span} is not empty; restore into a new cluster, and keep its clients stopped"
+                );
                 let is_empty = replica.read(move |shard| shard.is_empty(&span)).await?;
                 let is_empty = replica
                     .run_blocking(|| is_empty.run())

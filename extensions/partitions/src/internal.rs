@@ -10,7 +10,9 @@ use tokio::net::ToSocketAddrs;
 
 pub use crate::backup::format::{Header, Reader, Record, Writer};
 pub use crate::backup::images::begin_backup;
-pub use crate::backup::restore::{Records, RestoreTarget, check_may_restore, restore_onto};
+pub use crate::backup::restore::{
+    Records, RestoreTarget, check_aborted, check_may_restore, restore_onto,
+};
 pub use crate::host_health::{add_health_check, replica_fault, stopped};
 pub use crate::map::stored::holds_map;
 pub use crate::map_manager::is_log_of_recovered_map;

@@ -86,7 +86,7 @@ impl Router {
             let failed = match self.attempt::<R>(sender, &map, &bytes, deadline).await {
                 Ok(Reply::Done(output)) => return Ok(output),
                 Ok(_) => FailedAttempt::without_response(Error::unavailable(
-                    "the partition is being bootstrapped or split",
+                    "the partition is being bootstrapped, split or restored",
                 )),
                 Err(failed) => failed,
             };

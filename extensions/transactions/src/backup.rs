@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use quorate_partitions::backup::{Error, Restored, Summary};
 use quorate_partitions::internal::{
-    Header, Record, Records, RestoreTarget, Writer, begin_backup, check_may_restore, restore_onto,
+    Header, Record, Records, RestoreTarget, Writer, begin_backup, check_aborted, check_may_restore,
+    restore_onto,
 };
 use quorate_partitions::{Key, KeyRange, Map, PartitionsAdmin, Span};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
@@ -97,12 +98,13 @@ impl Table {
     /// serves.
     ///
     /// # Errors
-    /// [`Error::Failed`] if a partition has already served restored data. After
-    /// [`Error::Incomplete`], repeat the call.
+    /// [`Error::Failed`] if a partition has already served restored data, or waits for another
+    /// backup. After [`Error::Incomplete`], repeat the call.
     pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
         check_may_restore(&self.admin()?, summary).await?;
         let load = self.bulk_load(summary.id());
-        retry(|| load.abort()).await.map_err(refusal)
+        retry(|| load.abort()).await.map_err(refusal)?;
+        check_aborted(&self.admin()?).await
     }
 
     /// Writes a [backup](Self::backup), with the given admin client.

@@ -89,7 +89,7 @@ pub(super) async fn restore(
     })?;
     if should_abort {
         return cluster.print_done(
-            "No restore of this backup is in progress. The partitions have none of its data.",
+            "No restore is in progress. The partitions have no data of this backup, and keep their boundaries.",
         );
     }
     if cluster.options.json {

@@ -131,6 +131,17 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
         print(&format!("{plan:.MOVES_SHOWN_MAX$}\n"))?;
     }
     let has_moves = !plan.moves().is_empty();
+    // A plan omits the moves that have begun, such as those of an interrupted command.
+    if !is_json && !has_moves {
+        let map = cluster.admin.current_map().await?;
+        if !map.is_settled() {
+            let (work, program) = (work_in(&map), program_name());
+            let work = printable(&work);
+            print(&format!(
+                "Earlier work continues: {work}. `{program} partitions wait` waits for it.\n"
+            ))?;
+        }
+    }
     if should_run && has_moves {
         with_spinner("the replicas move", cluster.admin.run(&plan)).await?;
     }

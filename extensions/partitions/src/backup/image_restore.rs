@@ -13,10 +13,11 @@ use tokio::io::{AsyncRead, AsyncSeek};
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::{AdminRequest, RestoreStep};
 use crate::backup::format::Record;
-use crate::backup::restore::{Records, RestoreTarget, check_may_restore, for_each};
+use crate::backup::restore::{
+    Records, RestoreTarget, check_aborted, check_may_restore, for_each, is_restoring,
+};
 use crate::backup::{Error, Restored, Summary};
 use crate::image::{Image, ImageFormat, Tally};
-use crate::impediment::Impediment;
 use crate::mutation::mutated;
 use crate::shard::backend::Migration;
 use crate::shard::inheritance::Inherited;
@@ -88,9 +89,7 @@ impl<'a> ImageRestore<'a> {
 
     /// Opens the partitions that an earlier call has loaded, and has left fenced.
     async fn open_remaining(&self) -> Result<Restored, crate::Error> {
-        let report = self.admin.report().await?;
-        let mut impediments = report.partitions.iter().flat_map(|it| &it.impediments);
-        let restored = if impediments.any(|it| *it == Impediment::Restoring) {
+        let restored = if is_restoring(self.admin).await? {
             Restored::Now
         } else {
             Restored::Earlier
@@ -145,7 +144,8 @@ impl<'a> ImageRestore<'a> {
     }
 
     pub(super) async fn abort(&self) -> Result<(), Error> {
-        Ok(self.unfence().await?)
+        self.unfence().await?;
+        check_aborted(self.admin).await
     }
 
     /// Drops the restored data, and lets the partitions serve again.
@@ -351,7 +351,7 @@ pub(super) fn check_layout(summary: &Summary, cluster: &[Span]) -> Result<(), St
     let backup = &summary.spans[..];
     let problem = match (backup.first(), cluster.first()) {
         _ if summary.is_single_group() && backup != cluster => {
-            "the backup of a single group becomes one range; start the new cluster with ranges and without boundaries, and split it after the restore".to_owned()
+            "the backup of a single group becomes one range; start a new cluster with ranges and without boundaries, and split it after the restore".to_owned()
         }
         (Some(Span::Slot { count, .. }), _) if backup != cluster => {
             format!(

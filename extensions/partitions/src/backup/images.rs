@@ -176,8 +176,8 @@ impl PartitionsAdmin {
     /// The partitions keep the boundaries that the restore has created.
     ///
     /// # Errors
-    /// [`Error::Failed`] if a partition has already served restored data. After
-    /// [`Error::Incomplete`], repeat the call.
+    /// [`Error::Failed`] if a partition has already served restored data, or waits for another
+    /// backup. After [`Error::Incomplete`], repeat the call.
     pub async fn abort_restore(&self, summary: &Summary) -> Result<(), Error> {
         ImageRestore::new(self, summary).await?.abort().await
     }

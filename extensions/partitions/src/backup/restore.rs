@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncSeek, AsyncSeekExt};
 use crate::admin::PartitionsAdmin;
 use crate::backup::format::{Reader, Record};
 use crate::backup::{Error, Summary};
+use crate::impediment::Impediment;
 use crate::key::Key;
 use crate::span::Span;
 
@@ -274,4 +275,21 @@ fn missing_cuts(backup: &[Span], cluster: &[Span]) -> Vec<Key> {
     } else {
         starts(backup).difference(&existing).cloned().collect()
     }
+}
+
+/// Returns true if some partition waits for the end of a restore or of a bulk load.
+pub(super) async fn is_restoring(admin: &PartitionsAdmin) -> Result<bool, crate::Error> {
+    let report = admin.report().await?;
+    let mut impediments = report.partitions.iter().flat_map(|it| &it.impediments);
+    Ok(impediments.any(|it| *it == Impediment::Restoring))
+}
+
+/// Checks that the partitions serve after an abort, which ends only the restore of its own backup.
+pub async fn check_aborted(admin: &PartitionsAdmin) -> Result<(), Error> {
+    if is_restoring(admin).await.map_err(Error::incomplete)? {
+        return Err(Error::failed(
+            "the restore in progress is of another backup; abort it with the file that began it",
+        ));
+    }
+    Ok(())
 }

@@ -116,11 +116,11 @@ impl<S: Partition> Applying<'_, S> {
             _ if self.metadata.span.as_ref() != Some(span) => {
                 refused("does not exist; the cluster must have the same partitions as the images")
             }
-            _ if self.metadata.is_fenced() => {
-                refused("is receiving another import; finish or abort that import")
-            }
+            _ if self.metadata.is_fenced() => refused(
+                "is receiving another backup; finish or abort that restore with its own file",
+            ),
             ImportStep::Watch if self.metadata.import.is_some() && watched.is_none() => {
-                refused("already serves another import")
+                refused("already serves another backup")
             }
             ImportStep::Watch => {
                 let index = watched.unwrap_or(self.at.index);

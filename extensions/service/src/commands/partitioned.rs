@@ -45,7 +45,10 @@ const ABSENT: [(&str, &str); 14] = [
         "restore",
         "start a new cluster, and run `{} partitions restore FILE`",
     ),
-    ("recover", "run `{} partitions recover --lost HOSTS`"),
+    (
+        "recover",
+        "if a command has stopped the replicas, restart the hosts with a program that can apply it, or restore a backup; only after the loss of hosts, run `{} partitions recover --lost HOSTS`",
+    ),
     (
         "change-engine",
         "start a new cluster on the other engine, and run `{} partitions restore FILE`",

@@ -206,7 +206,7 @@ fn import_with_power_loss<S: Storage>() -> Violations {
         assert_eq!(stage, Ok(ImportStage::Receiving { chunks: 1 }));
         assert_refused(
             import::begin(actor.router(), IMPORT + 1, &spans[1]).await,
-            "another import",
+            "another backup",
         );
         assert_refused(
             import::open(actor.router(), IMPORT, &spans[1]).await,

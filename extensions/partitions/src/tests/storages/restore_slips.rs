@@ -72,6 +72,8 @@ fn slips<S: Storage>() -> [(&'static str, Slip<S>); 12] {
         ("interrupted with the wrong file", |it| {
             it.interrupt(&it.files.other);
             it.expect_refusal(&it.files.right, "finish or abort");
+            let error = it.abort(&it.files.right).unwrap_err();
+            assert!(error.to_string().contains("another backup"), "{error}");
             it.abort(&it.files.other).unwrap();
             it.restore();
         }),
@@ -85,7 +87,7 @@ fn slips<S: Storage>() -> [(&'static str, Slip<S>); 12] {
         }),
         ("another file after success", |it| {
             it.restore();
-            it.expect_refusal(&it.files.other, "already serves another import");
+            it.expect_refusal(&it.files.other, "already serves another backup");
         }),
         ("truncated or wrong file", |it| {
             let right = &it.files.right;
