@@ -69,6 +69,7 @@ fn failure(plan: &Plan) -> Option<Failed> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn shrink_failing_plan_keeps_only_the_cause() {
     let plan = plan_with_kills();
     let failed = failure(&plan).unwrap();

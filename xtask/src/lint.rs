@@ -142,6 +142,11 @@ pub(crate) fn features(project: &Project) -> Result<()> {
         )
         .run()?;
     }
+    cmd!(
+        sh,
+        "cargo clippy -q -p quorate-redb --no-default-features {DENY_WARNINGS...}"
+    )
+    .run()?;
     each_alone(
         project,
         [

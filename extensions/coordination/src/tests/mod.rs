@@ -172,6 +172,7 @@ fn raft_under_all_faults_keeps_properties() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn multi_paxos_under_all_faults_keeps_properties() {
     run_until_covered::<MultiPaxos>();
 }

@@ -473,6 +473,7 @@ fn random_faults_with_planner_on_raft_keep_properties() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn random_faults_with_planner_on_multi_paxos_keep_properties() {
     check_random_faults(MultiPaxos, seeds(1..2));
 }

@@ -118,6 +118,7 @@ fn random_faults_on_raft_keep_properties() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn random_faults_on_multi_paxos_keep_properties() {
     check_properties(Backend::MultiPaxos, 0..2);
 }

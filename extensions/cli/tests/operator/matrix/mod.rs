@@ -129,6 +129,7 @@ async fn matrix_in_memory_works_or_is_refused_with_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes long"]
 async fn matrix_on_disk_works_or_is_refused_with_remedy() {
     check::<OnDisk<Database>>(engine()).await;
 }

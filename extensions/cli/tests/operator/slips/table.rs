@@ -233,7 +233,7 @@ macro_rules! table {
 table! {
     RestoreBackup: restore_of_backup_in_memory 1, restore_of_backup_on_disk 5;
     RestoreArchiveUntil: restore_of_archive_until_in_memory 5, restore_of_archive_until_on_disk 5;
-    Recover: recover_in_memory 5, recover_on_disk 1;
+    Recover: recover_in_memory 5, recover_on_disk 5;
     RecoverUntil: recover_until_in_memory 5, recover_until_on_disk 5;
     ReplaceInHost: replace_in_host_in_memory 5, replace_in_host_on_disk 5;
     ChangeEngine: change_engine_in_memory 5, change_engine_on_disk 5;
