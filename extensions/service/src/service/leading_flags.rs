@@ -7,6 +7,16 @@ use clap::{Arg, Command};
 /// Moves the subcommand in `words` before the flags that precede it. Each subcommand of `root`
 /// defines its flags itself, but remedies and scripts write `orders --endpoint HOST:PORT remove 3`.
 pub(super) fn move_after_subcommand(root: &Command, words: &mut [OsString]) {
+    move_after(root, words, |word| root.find_subcommand(word).is_some());
+}
+
+/// Moves a request for help before the flags that precede it, because `root` itself has no flags.
+pub(super) fn move_after_help(root: &Command, words: &mut [OsString]) {
+    move_after(root, words, |word| matches!(word, "--help" | "-h"));
+}
+
+/// Moves the first word after the leading flags to the front, if it `is_wanted`.
+fn move_after(root: &Command, words: &mut [OsString], is_wanted: impl Fn(&str) -> bool) {
     let flags: Vec<&Arg> = root
         .get_subcommands()
         .flat_map(Command::get_arguments)
@@ -14,7 +24,7 @@ pub(super) fn move_after_subcommand(root: &Command, words: &mut [OsString]) {
     let mut position = 1;
     while let Some(word) = words.get(position).map(|word| word.to_string_lossy()) {
         let word = word.trim();
-        if root.find_subcommand(word).is_some() {
+        if is_wanted(word) {
             words[1..=position].rotate_right(1);
             return;
         }
@@ -61,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subcommand_after_flags_moves_to_front() {
+    fn subcommand_or_help_after_flags_moves_to_front() {
         let endpoint = Arg::new("endpoint").long("endpoint").short('e');
         let json = Arg::new("json").long("json").action(ArgAction::SetTrue);
         let root = Command::new("p").subcommand(Command::new("status").args([endpoint, json]));
@@ -71,9 +81,13 @@ mod tests {
             ("p --endpoint status", "p --endpoint status"),
             ("p --help status", "p --help status"),
             ("p status --json", "p status --json"),
+            ("p -e a --help", "p --help -e a"),
+            ("p -e a status --help", "p status -e a --help"),
+            ("p --unknown --help", "p --unknown --help"),
         ] {
             let mut words: Vec<OsString> = line.split(' ').map(Into::into).collect();
             move_after_subcommand(&root, &mut words);
+            move_after_help(&root, &mut words);
             assert_eq!(words.join(" ".as_ref()), expected);
         }
     }

@@ -547,6 +547,7 @@ impl<N> Definition<N> {
         let root = quorate_cli::internal::with_command_headings(self.command(add_flags));
         leading_flags::move_after_subcommand(&root, &mut words);
         let is_implied = self.is_dev_default && leading_flags::imply_subcommand("dev", &mut words);
+        leading_flags::move_after_help(&root, &mut words);
         let matches = match settings::parse(root.clone(), &self.prefix, words) {
             Ok(matches) => matches,
             Err(error) => return usage(&error),
