@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use quorate_durable::Access;
 use redb::{ReadableDatabase, ReadableTable, TableDefinition};
 
 use crate::Result;
@@ -11,6 +12,10 @@ use crate::cache::CacheShare;
 use crate::format::{FILE, RECORDS, create_tables};
 use crate::rows::Rows;
 use crate::state::{EarlierDatabase, State};
+
+/// The content that replaces the earlier file, so that the earlier program fails to open it. That
+/// program would otherwise use an outdated database, or create an empty one and set the rows aside.
+const PLACEHOLDER: &[u8] = b"This database has been converted. Start the later program.\n";
 
 /// Creates [`FILE`] in `directory` from the `earlier` database there.
 pub(crate) fn convert<S: State>(directory: &Path, earlier: &EarlierDatabase<S>) -> Result<()> {
@@ -24,9 +29,9 @@ pub(crate) fn convert<S: State>(directory: &Path, earlier: &EarlierDatabase<S>) 
     copy(&old, &incomplete, earlier)
         .map_err(|error| format!("{:?} cannot be converted: {error}", earlier.file))?;
     quorate_durable::rename(&incomplete, &new)?;
-    // After a rollback, the earlier program must not continue with an outdated database.
     let kept = old.with_added_extension("converted");
     quorate_durable::rename(&old, &kept)?;
+    quorate_durable::replace_file(&old, &incomplete, PLACEHOLDER, Access::Umask)?;
     tracing::info!(
         ?kept,
         "converted the database of an earlier program; delete its file once you have checked the result"

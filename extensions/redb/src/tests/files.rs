@@ -110,7 +110,8 @@ fn earlier_database_is_converted_also_after_failed_attempt() -> Result<()> {
         assert_eq!(state.record(7)?, Some(vec![1, 2]));
     }
     assert!(path.join("old.redb.converted").exists());
-    assert!(!path.join("old.redb").exists());
+    let rolled_back = Database::create(path.join("old.redb"));
+    assert!(rolled_back.is_err(), "the earlier program must not start");
     Ok(())
 }
 
