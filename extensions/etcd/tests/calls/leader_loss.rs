@@ -11,7 +11,7 @@ use quorate_coordination::{Done, LeaseId};
 use quorate_etcd::wire::v3electionpb::LeaderRequest;
 use quorate_etcd::wire::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseLeasesRequest,
-    LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, WatchRequest,
+    LeaseLeasesResponse, WatchRequest,
 };
 use quorate_etcd::{Server, ServerConfig, State};
 use quorate_tests::virtual_clock::{VirtualClock, inline_config};
@@ -122,13 +122,6 @@ impl Member {
         let granted: LeaseGrantResponse = self.call("/etcdserverpb.Lease/LeaseGrant", grant).await;
         granted.ttl
     }
-
-    async fn seconds_left(&self, id: i64) -> i64 {
-        let request = LeaseTimeToLiveRequest { id, keys: false };
-        let method = "/etcdserverpb.Lease/LeaseTimeToLive";
-        let lease: LeaseTimeToLiveResponse = self.call(method, request).await;
-        lease.ttl
-    }
 }
 
 fn assert_no_leader(status: &Status) {
@@ -187,31 +180,6 @@ async fn renewals_at_starting_member_are_refused_without_waiting() {
     assert_no_leader(&refused.unwrap_err());
 }
 
-#[tokio::test]
-async fn new_leader_renews_only_leases_that_are_about_to_end() {
-    let (_network, members) = start(Duration::from_secs(100)).await;
-    let member = &members[0];
-    member.grant(1, 400).await;
-    member.grant(2, 4000).await;
-    let second = quorate_coordination::Command::Elapsed {
-        since_ms: u64::MAX,
-        waited_ms: 1000,
-    };
-    for _ in 0..100 {
-        let elapsed = member.node.propose(second.clone().into());
-        elapsed.await.unwrap().unwrap();
-    }
-    let leader = member.node.wait_for_leader().await.unwrap();
-    let mut ids = members.iter().map(|member| member.node.id());
-    let successor = ids.find(|id| *id != leader);
-    eventually("the transfer", async || {
-        member.node.transfer_leadership(successor).await
-    })
-    .await;
-    eventually("the renewal", async || member.seconds_left(1).await > 300).await;
-    assert!(member.seconds_left(2).await <= 3900);
-}
-
 /// Starts three members without ports, on tokio's paused time.
 fn start_in_virtual_time(network: &LocalNetwork) -> [Node<State>; 3] {
     let clock = VirtualClock::begin();
@@ -267,6 +235,33 @@ async fn lease_whose_ttl_ends_during_election_survives_and_later_ends_on_time() 
         assert!(!renew(follower, lease).await, "{left_ms} ms were left");
         quorate_tests::stop(nodes).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_leader_extends_only_leases_that_are_about_to_end() {
+    let network = LocalNetwork::new();
+    let nodes = start_in_virtual_time(&network);
+    // A first leader that is still new would use up the one extension of a lease.
+    sleep(Duration::from_secs(20)).await;
+    let leader = nodes[0].wait_for_leader().await.unwrap();
+    let follower = nodes.iter().find(|node| node.id() != leader).unwrap();
+    let (short, long) = (LeaseId(1), LeaseId(2));
+    let grant = |lease, ttl_seconds| quorate_coordination::Command::Grant {
+        lease: Some(lease),
+        ttl_seconds,
+    };
+    let measure = quorate_coordination::Command::MEASURE;
+    for command in [measure, grant(short, 15), grant(long, 30)] {
+        follower.propose(command.into()).await.unwrap().unwrap();
+    }
+    sleep(Duration::from_secs(8)).await;
+    let transfer = follower.transfer_leadership(Some(follower.id()));
+    transfer.await.unwrap();
+    sleep(Duration::from_secs(12)).await;
+    assert!(renew(follower, short).await, "it had 7 s left");
+    sleep(Duration::from_secs(13)).await;
+    assert!(!renew(follower, long).await, "it had 22 s left");
+    quorate_tests::stop(nodes).await;
 }
 
 /// Cuts off the leader for 4 s, and lets all members work for another 2 s.
