@@ -17,7 +17,7 @@ use sha2::{Digest, Sha256};
 pub fn digest<T: Serialize + ?Sized>(value: &T) -> Result<[u8; 32], Unserializable> {
     let mut hasher = Hasher::default();
     hasher.value(value)?;
-    Ok(hasher.sha.finalize().into())
+    Ok(hasher.sha.finish())
 }
 
 /// The error of a value's `Serialize` implementation.
@@ -45,20 +45,66 @@ enum Tag {
     End,
 }
 
+/// SHA-256 behind a buffer, because serde supplies single bytes, and an update has a fixed cost.
+struct BufferedSha {
+    sha: Sha256,
+    buffer: [u8; 256],
+    len: usize,
+}
+
+impl Default for BufferedSha {
+    fn default() -> Self {
+        Self {
+            sha: Sha256::new(),
+            buffer: [0; _],
+            len: 0,
+        }
+    }
+}
+
+impl BufferedSha {
+    #[inline]
+    fn update(&mut self, bytes: impl AsRef<[u8]>) {
+        let bytes = bytes.as_ref();
+        if let Some(room) = self.buffer.get_mut(self.len..self.len + bytes.len()) {
+            room.copy_from_slice(bytes);
+            self.len += bytes.len();
+        } else {
+            self.flush_with(bytes);
+        }
+    }
+
+    /// Hashes the buffer, followed by `bytes`.
+    #[inline(never)]
+    fn flush_with(&mut self, bytes: &[u8]) {
+        self.sha.update(&self.buffer[..self.len]);
+        self.sha.update(bytes);
+        self.len = 0;
+    }
+
+    /// Returns the digest of the input, and begins a new input.
+    fn finish(&mut self) -> [u8; 32] {
+        self.flush_with(&[]);
+        self.sha.finalize_reset().into()
+    }
+}
+
 /// The serializer that feeds a value into SHA-256.
 #[derive(Default)]
 struct Hasher {
-    sha: Sha256,
+    sha: BufferedSha,
     /// Whether the value being serialized is a hash set.
     is_hash_set: bool,
 }
 
 impl Hasher {
+    #[inline]
     fn value<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.is_hash_set = is_hash_set::<T>();
         value.serialize(self)
     }
 
+    #[inline]
     fn tag(&mut self, tag: Tag) {
         self.sha.update([tag as u8]);
     }
@@ -83,10 +129,14 @@ impl Hasher {
 
 /// Returns whether `T` is a hash set. Serde presents a set as a sequence, so only the type name
 /// shows that the order is arbitrary.
+#[inline]
 fn is_hash_set<T: ?Sized>() -> bool {
-    type_name::<T>()
-        .split_once('<')
-        .is_some_and(|(outer, _)| outer.ends_with("HashSet"))
+    let name = type_name::<T>();
+    // The compiler evaluates the first condition, so numbers need no search.
+    name.ends_with('>')
+        && name
+            .split_once('<')
+            .is_some_and(|(outer, _)| outer.ends_with("HashSet"))
 }
 
 /// The serializer for the items, fields or entries of a compound value.
@@ -106,6 +156,7 @@ struct Unordered {
 
 impl Parts<'_> {
     /// Returns the hasher that receives the current part.
+    #[inline]
     fn hasher(&mut self) -> &mut Hasher {
         match &mut self.unordered {
             Some(unordered) => &mut unordered.part,
@@ -114,16 +165,18 @@ impl Parts<'_> {
     }
 
     /// Hashes `value` and leaves the part open, so that a map's key and value form one part.
+    #[inline]
     fn begin_part<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.hasher().tag(Tag::Item);
         self.hasher().value(value)
     }
 
     /// Hashes `value` and ends the part.
+    #[inline]
     fn part<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
         self.begin_part(value)?;
         if let Some(unordered) = &mut self.unordered {
-            let digest: [u8; 32] = unordered.part.sha.finalize_reset().into();
+            let digest = unordered.part.sha.finish();
             for (sum, word) in unordered.sum.iter_mut().zip(digest.as_chunks().0) {
                 *sum = sum.wrapping_add(u128::from_le_bytes(*word));
             }
@@ -149,7 +202,8 @@ impl Parts<'_> {
 
 macro_rules! numbers {
     ($($method:ident $type:ty),+) => {
-        $(fn $method(self, number: $type) -> HashResult {
+        $(#[inline]
+        fn $method(self, number: $type) -> HashResult {
             self.sha.update(number.to_le_bytes());
             Ok(())
         })+

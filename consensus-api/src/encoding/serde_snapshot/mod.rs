@@ -2,12 +2,12 @@
 
 mod checked;
 mod old_state;
+mod source;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::fmt;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 
-use postcard::de_flavors::Flavor;
 use postcard::{Deserializer, Error};
 use quorate_serde_check::round_trip::Format;
 use quorate_serde_check::round_trip::fingerprint::fingerprint;
@@ -18,6 +18,7 @@ pub use self::checked::StateFormat;
 #[cfg(any(test, feature = "json"))]
 pub(crate) use self::checked::write_checked;
 pub use self::old_state::{OldState, WithoutDefault};
+use self::source::{BorrowedBuffers, Source};
 use crate::state_machine::canonical::Canonical;
 use crate::{Failure, Snapshot, TypeSchema};
 
@@ -138,12 +139,7 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
     pub fn read_from(from: &mut dyn Read) -> Result<S, Failure> {
         let borrowed = BorrowedBuffers::default();
         let io_error = Cell::new(None);
-        let source = Source {
-            from: BufReader::new(from),
-            piece: Vec::new(),
-            borrowed: &borrowed,
-            io_error: &io_error,
-        };
+        let source = Source::new(from, &borrowed, &io_error);
         let mut deserializer = Deserializer::from_flavor(source);
         let read = S::deserialize(&mut deserializer);
         if let Some(error) = io_error.take() {
@@ -165,99 +161,6 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
             Err(Failure(format!(
                 "the snapshot has {left} bytes left over; {CHANGED_STATE}"
             )))
-        }
-    }
-}
-
-/// A postcard input that streams from a reader.
-struct Source<'de> {
-    from: BufReader<&'de mut dyn Read>,
-    /// The bytes that the decoder requested last, such as a string.
-    piece: Vec<u8>,
-    /// The free slot for the next bytes that the decoded type borrows.
-    borrowed: &'de BorrowedBuffers,
-    /// The I/O error, which the decoder's error type cannot carry.
-    io_error: &'de Cell<Option<io::Error>>,
-}
-
-impl Source<'_> {
-    /// Reads `len` bytes into `piece`. Allocates only for the bytes that exist, whatever length the
-    /// input states.
-    fn read(&mut self, len: usize) -> postcard::Result<()> {
-        self.piece.clear();
-        let read = self
-            .from
-            .by_ref()
-            .take(len as u64)
-            .read_to_end(&mut self.piece);
-        let bytes_read = read.map_err(|error| self.fail(error))?;
-        if bytes_read < len {
-            return Err(Error::DeserializeUnexpectedEnd);
-        }
-        Ok(())
-    }
-
-    /// Stores an I/O error for the caller, and returns an error that stops the decoder.
-    fn fail(&self, error: io::Error) -> Error {
-        self.io_error.set(Some(error));
-        Error::DeserializeUnexpectedEnd
-    }
-}
-
-impl<'de> Flavor<'de> for Source<'de> {
-    type Remainder = BufReader<&'de mut dyn Read>;
-    type Source = &'de mut dyn Read;
-
-    fn pop(&mut self) -> postcard::Result<u8> {
-        let filled = self.from.fill_buf();
-        let byte = match filled.map(|bytes| bytes.first().copied()) {
-            Ok(byte) => byte.ok_or(Error::DeserializeUnexpectedEnd)?,
-            Err(error) => return Err(self.fail(error)),
-        };
-        self.from.consume(1);
-        Ok(byte)
-    }
-
-    fn try_take_n(&mut self, len: usize) -> postcard::Result<&'de [u8]> {
-        self.read(len)?;
-        let (bytes, next) = self.borrowed.store(self.piece.as_slice().into());
-        self.borrowed = next;
-        Ok(bytes)
-    }
-
-    fn try_take_n_temp<'a>(&'a mut self, len: usize) -> postcard::Result<&'a [u8]>
-    where
-        'de: 'a,
-    {
-        self.read(len)?;
-        Ok(&self.piece)
-    }
-
-    fn finalize(self) -> postcard::Result<Self::Remainder> {
-        Ok(self.from)
-    }
-}
-
-/// A linked list of buffers that live as long as the decoder, for types that deserialize from
-/// borrowed bytes.
-#[derive(Default)]
-struct BorrowedBuffers(OnceCell<(Box<[u8]>, Box<BorrowedBuffers>)>);
-
-impl BorrowedBuffers {
-    /// Stores `bytes` in this slot, and returns a reference to them and the next slot. Called once
-    /// per slot.
-    fn store(&self, bytes: Box<[u8]>) -> (&[u8], &Self) {
-        let (bytes, next) = self.0.get_or_init(|| (bytes, Box::default()));
-        (bytes, next)
-    }
-}
-
-impl Drop for BorrowedBuffers {
-    /// Drops the list iteratively, because recursion could overflow the stack.
-    fn drop(&mut self) {
-        let mut next = self.0.take();
-        while let Some((_, mut borrowed)) = next {
-            next = borrowed.0.take();
         }
     }
 }

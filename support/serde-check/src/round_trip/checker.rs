@@ -7,9 +7,11 @@
 use std::fmt::Display;
 
 use postcard::ser_flavors::Flavor;
+use serde::ser::SerializeSeq;
 use serde::{Serialize, Serializer};
 
 use super::Format;
+use super::bytes::{ARRAY_BYTES_MAX, in_chunks, is_byte, is_byte_array};
 use super::compound::{Elements, Fields, Tuple};
 use super::mismatch::{Cause, CheckError, Location, Mismatch};
 use super::schema::{FieldOrVariant, JSON_VALUE, Node, Scalar, Schema};
@@ -144,6 +146,23 @@ impl<'a, F: Flavor> ValueChecker<'a, F> {
             node,
             nesting: self.nesting,
         }
+    }
+
+    /// Checks and writes `value`. An array of bytes is written in one piece.
+    #[inline]
+    pub(super) fn write<T: Serialize + ?Sized>(self, value: &T) -> Result<(), CheckError> {
+        if is_byte_array::<T>()
+            && let Node::Tuple {
+                elements,
+                is_bytes: true,
+            } = self.node
+            && !self.is_json()
+            && let Ok(bytes) = postcard::to_slice(value, &mut [0; ARRAY_BYTES_MAX])
+            && bytes.len() == elements.len()
+        {
+            return Ok(self.checker.out.output.try_extend(bytes)?);
+        }
+        value.serialize(self)
     }
 
     #[inline]
@@ -333,7 +352,7 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
         self.nesting.is_in_some = true;
         // Writes only the tag of `Some`, because `()` takes no bytes.
         self.checker.out.serialize_some(&())?;
-        value.serialize(self)
+        self.write(value)
     }
 
     #[inline]
@@ -366,7 +385,7 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
         _: &'static str,
         value: &T,
     ) -> Result<(), CheckError> {
-        value.serialize(self)
+        self.write(value)
     }
 
     #[inline]
@@ -377,7 +396,7 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
         name: &'static str,
         value: &T,
     ) -> Result<(), CheckError> {
-        value.serialize(self.variant(owner, index, name)?)
+        self.variant(owner, index, name)?.write(value)
     }
 
     #[inline]
@@ -388,6 +407,22 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
             None
         };
         self.elements(len, nodes)
+    }
+
+    #[inline]
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), CheckError> {
+        let mut items = items.into_iter();
+        let (len_min, len_max) = items.size_hint();
+        let mut elements = self.serialize_seq(len_max.filter(|len| *len == len_min))?;
+        if is_byte::<I::Item>() && matches!(elements.element, Node::Scalar(Scalar::U8)) {
+            in_chunks(items, |bytes| {
+                elements.remaining = elements.remaining.wrapping_sub(bytes.len());
+                elements.position.checker.out.output.try_extend(bytes)
+            })?;
+        } else {
+            items.try_for_each(|item| elements.serialize_element(&item))?;
+        }
+        elements.end()
     }
 
     #[inline]
@@ -404,8 +439,8 @@ impl<'a, F: Flavor> Serializer for ValueChecker<'a, F> {
     fn serialize_tuple(mut self, len: usize) -> Result<Tuple<'a, F>, CheckError> {
         self.descend();
         let remaining: &[_] = match self.node {
-            Node::Tuple(elements) if elements.len() == len => elements,
-            Node::Tuple(_) => {
+            Node::Tuple { elements, .. } if elements.len() == len => elements,
+            Node::Tuple { .. } => {
                 self.checker.record_mismatch(Cause::Elements);
                 &[]
             }

@@ -27,7 +27,7 @@ impl<F: Flavor> ser::SerializeSeq for Elements<'_, F> {
     #[inline]
     fn serialize_element<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), CheckError> {
         self.remaining = self.remaining.wrapping_sub(1);
-        element.serialize(self.position.part(self.element))
+        self.position.part(self.element).write(element)
     }
 
     #[inline]
@@ -50,7 +50,7 @@ impl<F: Flavor> ser::SerializeMap for Elements<'_, F> {
 
     #[inline]
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), CheckError> {
-        value.serialize(self.position.part(self.value))
+        self.position.part(self.value).write(value)
     }
 
     #[inline]
@@ -76,7 +76,7 @@ macro_rules! tuples {
             fn $method<T: Serialize + ?Sized>(&mut self, element: &T) -> Result<(), CheckError> {
                 let schema = self.position.checker.schema;
                 let node = self.remaining.split_off_first().map_or(&Node::Unchecked, |node| schema.node(*node));
-                element.serialize(self.position.part(node))
+                self.position.part(node).write(element)
             }
 
             #[inline]
@@ -152,7 +152,7 @@ macro_rules! structs {
             #[inline]
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result<(), CheckError> {
                 let node = self.next(name);
-                value.serialize(self.position.part(node))
+                self.position.part(node).write(value)
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), CheckError> {

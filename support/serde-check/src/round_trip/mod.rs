@@ -9,6 +9,7 @@
 //! 3. A value that does not match is decoded, and its [`fingerprint`] is compared with the
 //!    fingerprint of the original.
 
+mod bytes;
 pub mod checker;
 mod compound;
 pub mod fingerprint;

@@ -66,7 +66,11 @@ pub(crate) enum Node {
     Option(NodeIndex),
     Sequence(NodeIndex),
     Map(NodeIndex, NodeIndex),
-    Tuple(Vec<NodeIndex>),
+    Tuple {
+        elements: Vec<NodeIndex>,
+        /// Whether every element is a `u8`.
+        is_bytes: bool,
+    },
     Struct(Vec<FieldOrVariant>),
     Enum(Vec<FieldOrVariant>),
 }
@@ -202,15 +206,21 @@ impl Builder {
             }
             Request::Map => Node::Map(self.child(PathStep::Key), self.child(PathStep::Value)),
             Request::Tuple(len) if len > TUPLE_ELEMENTS_MAX => Node::Unknown,
-            Request::Tuple(len) => Node::Tuple(
-                (0..len)
-                    .map(|at| self.child(PathStep::Element(at)))
-                    .collect(),
-            ),
+            Request::Tuple(len) => self.tuple(len),
             Request::Struct(names) => Node::Struct(self.fields(names)),
             Request::Enum(names) => Node::Enum(self.variants(names)),
         };
         index
+    }
+
+    fn tuple(&mut self, len: usize) -> Node {
+        let steps = (0..len).map(PathStep::Element);
+        let elements: Vec<_> = steps.map(|step| self.child(step)).collect();
+        let is_byte = |at: &NodeIndex| matches!(self.nodes[*at], Node::Scalar(Scalar::U8));
+        Node::Tuple {
+            is_bytes: elements.iter().all(is_byte),
+            elements,
+        }
     }
 
     fn child(&mut self, step: PathStep) -> NodeIndex {

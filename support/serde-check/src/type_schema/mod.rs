@@ -139,7 +139,7 @@ impl TypeSchema {
                 schema::Node::Any(_) if format == Format::Json => Node::Inspected,
                 schema::Node::Sequence(element) => Node::Sequence(*element),
                 schema::Node::Map(key, value) => Node::Map(*key, *value),
-                schema::Node::Tuple(elements) => {
+                schema::Node::Tuple { elements, .. } => {
                     Node::Tuple(elements.iter().copied().map(Part::unnamed).collect())
                 }
                 schema::Node::Struct(fields) => {
