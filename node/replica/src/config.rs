@@ -146,7 +146,7 @@ options! {
         /// The place where the state machine runs. If this is not set, a state machine that [may
         /// block](quorate_consensus_api::StateMachine::may_block) or persists its own state runs on a
         /// thread. Any other state machine runs on the node's task from its first command. It moves
-        /// to a thread permanently if a batch takes longer than half a heartbeat.
+        /// to a thread for a while if a batch takes longer than half a heartbeat.
         apply_on: Option<ApplyOn> = [None] in [any],
         /// Maximum skew, in either direction, between this node's wall clock and the median of
         /// the members' clocks. Beyond it, the node logs a warning and transfers leadership. Log

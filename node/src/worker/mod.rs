@@ -215,7 +215,7 @@ impl Worker {
         (worker, owner_sender)
     }
 
-    /// Runs `batch` on the node's task, and reports its duration to the [`ApplyPlacement`].
+    /// Runs `batch`, and reports its duration to the [`ApplyPlacement`].
     pub(crate) fn run_timed(&mut self, batch: impl FnOnce(&mut Self)) {
         let started = self.placement.start_batch();
         batch(self);

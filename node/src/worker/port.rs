@@ -210,7 +210,7 @@ impl WorkerPort {
     /// Runs or queues `work`, and first moves the worker to a thread if needed. Returns `false` if
     /// the worker is lost.
     fn dispatch(&mut self, work: Work, feedback: &mut Vec<Feedback>) -> bool {
-        let needs_thread = matches!(&work, Work::Apply(works) if takes_long(works));
+        let needs_thread = is_long(&work);
         let moves_to_thread = matches!(&self.location, Location::Inline(worker) if needs_thread || worker.placement.on() == ApplyOn::Thread);
         if moves_to_thread
             && let Threads::Shared(pools) = &self.threads
@@ -304,7 +304,12 @@ fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Loca
     pools.machines.run(move || {
         let reports = worker.feedback.clone();
         let mut feedback = Vec::new();
-        let result = caught(|| worker.execute_all(works.into_iter(), &mut feedback));
+        let result = caught(|| {
+            let is_long = works.iter().any(is_long);
+            run_off_task(&mut worker, is_long, |worker| {
+                worker.execute_all(works.into_iter(), &mut feedback);
+            });
+        });
         // Return the worker before reporting, and always report. A report wakes the driver, which
         // then takes the worker back.
         feedback.push(result.map_or_else(panicked, |()| worker.progress()));
@@ -337,7 +342,9 @@ fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot:
             if worker.is_on_disk() {
                 worker.execute_all(std::iter::once(work).chain(works.try_iter()), &mut feedback);
             } else {
-                worker.execute(work, &mut feedback);
+                run_off_task(&mut worker, is_long(&work), |worker| {
+                    worker.execute(work, &mut feedback);
+                });
             }
             if worker.placement.on() == ApplyOn::Inline {
                 return true;
@@ -360,6 +367,21 @@ fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot:
     block_on(worker.wait_for_background());
     drop(worker);
     drop(return_to);
+}
+
+/// Runs `batch` on a thread. A batch that `is_long` never runs on the node's task, so its duration
+/// does not affect the placement.
+fn run_off_task(worker: &mut Worker, is_long: bool, batch: impl FnOnce(&mut Worker)) {
+    if is_long {
+        batch(worker);
+    } else {
+        worker.run_timed(batch);
+    }
+}
+
+/// Returns whether `work` is too slow for the node's task.
+fn is_long(work: &Work) -> bool {
+    matches!(work, Work::Apply(works) if takes_long(works))
 }
 
 /// Returns whether `works` are too slow for the node's task. A snapshot or a comparison may copy

@@ -9,6 +9,7 @@ use quorate::config::ApplyOn;
 use quorate::engine::Engine;
 use quorate::{ApplyContext, Node, NodeConfig, StateMachine, snapshot_with_serde};
 use quorate_tests::lone_node;
+use quorate_tests::wait::eventually;
 use serde::{Deserialize, Serialize};
 
 /// A state machine that counts commands. Each command is a number of milliseconds to sleep.
@@ -61,7 +62,7 @@ async fn runs_inline(node: &Node<Sleeper>, ms: u64) -> bool {
     node.propose(ms).await.unwrap().1 == format!("{:?}", thread::current().id())
 }
 
-pub(crate) async fn nonblocking_machine_slow_batch_moves_to_thread_permanently<E: Engine>() {
+pub(crate) async fn nonblocking_machine_slow_batch_moves_to_thread<E: Engine>() {
     let node = start::<E>(Sleeper(0), with_heartbeat(Duration::from_secs(2)));
     assert!(
         runs_inline(&node, 0).await,
@@ -77,6 +78,16 @@ pub(crate) async fn nonblocking_machine_slow_batch_moves_to_thread_permanently<E
     }
     node.take_snapshot().await.unwrap();
     assert_eq!(node.read(|sleeper| sleeper.0).await, Ok(1003));
+}
+
+pub(crate) async fn nonblocking_machine_after_one_slow_batch_returns_inline<E: Engine>() {
+    let config = with_heartbeat(Duration::from_millis(20)).request_timeout(Duration::from_mins(1));
+    let node = start::<E>(Sleeper(0), config);
+    eventually("the move to a thread", async || {
+        !runs_inline(&node, 11).await
+    })
+    .await;
+    eventually("the return", async || runs_inline(&node, 0).await).await;
 }
 
 pub(crate) async fn nonblocking_machine_may_block_moves_to_thread_permanently<E: Engine>() {
