@@ -180,13 +180,15 @@ quorate_tests::on_every_engine! { quorate_tests::mount:
         supervised_task_panic_stops_node_with_cause,
     }
     placement {
-        nonblocking_machine_slow_batch_moves_to_thread_permanently,
+        nonblocking_machine_slow_batch_moves_to_thread,
+        nonblocking_machine_after_one_slow_batch_returns_inline,
         machine_with_apply_on_thread_stays_on_thread,
         nonblocking_machine_may_block_moves_to_thread_permanently,
         inline_machine_during_snapshot_applies_inline,
     }
     batching {
         writes_across_several_polls_share_an_entry,
+        callers_on_multi_thread_runtime_share_entries,
     }
     status {
         status_shows_last_change_without_timer,

@@ -1,10 +1,15 @@
-//! [`Batcher`]: delays proposals on a loaded runtime, so that more of them share an entry.
+//! [`Batcher`]: delays requests on a loaded runtime, so that more of them share an entry or a
+//! confirmation of leadership.
 //!
 //! An entry costs a sync on every node and a message to each follower, however few commands it has.
 //! On a loaded runtime, many clients are about to propose in a later poll. So the driver leaves
 //! requests in their channel for as long as each pass of the runtime adds several. No timer is
 //! involved: on an idle runtime a pass takes microseconds, and a pass that adds few requests ends
 //! the wait.
+//!
+//! A multi-thread runtime runs a woken task next, so the driver finds only the request that woke
+//! it, however many callers are ready. Requests in flight show that there are other callers, and one
+//! request then starts the wait. A lone caller has none in flight, and never waits.
 
 use std::time::Duration;
 
@@ -18,7 +23,8 @@ const REQUESTS_MAX: usize = 256;
 /// Decides in each poll of the driver whether the requests in the channel wait for more requests.
 #[derive(Debug)]
 pub(super) struct Batcher {
-    /// Whether the last request was a write. Reads need no sync, so they do not start a wait.
+    /// Whether the last request was a write. Reads need no sync, so they do not start a wait on an
+    /// idle node.
     pub(super) follows_write: bool,
     /// Whether the last write to the log completed asynchronously. A log in memory has no sync to
     /// save.
@@ -46,19 +52,23 @@ impl Batcher {
         }
     }
 
-    /// Returns whether the `queued` requests wait for another pass of the runtime.
+    /// Returns whether the `queued` requests wait for another pass of the runtime. `is_busy` is
+    /// whether earlier requests are in flight.
     pub(super) fn should_wait(
         &mut self,
+        is_busy: bool,
         queued: impl FnOnce() -> usize,
         now: impl FnOnce() -> Time,
     ) -> bool {
         let wait = self.wait.take();
-        if !(self.follows_write && (self.is_log_async || wait.is_some())) {
-            return false;
-        }
+        let requests_min = match wait {
+            Some(wait) => wait.requests + ADDED_MIN,
+            None if is_busy => 1,
+            None if self.follows_write && self.is_log_async => ADDED_MIN,
+            None => return false,
+        };
         let requests = queued();
-        let before = wait.map_or(0, |wait| wait.requests);
-        if (before + ADDED_MIN..REQUESTS_MAX).contains(&requests) {
+        if (requests_min..REQUESTS_MAX).contains(&requests) {
             let now = now();
             let until = wait.map_or(now + self.delay_max, |wait| wait.until);
             if now < until {
@@ -91,7 +101,7 @@ mod tests {
         for added in added {
             requests += added;
             now = now + pass;
-            if !batcher.should_wait(|| requests, || now) {
+            if !batcher.should_wait(false, || requests, || now) {
                 return requests;
             }
         }
@@ -121,6 +131,16 @@ mod tests {
             30,
             "each wait has its own deadline"
         );
+    }
+
+    #[test]
+    fn one_request_starts_wait_only_on_busy_node() {
+        let mut batcher = after_write(DELAY_MAX);
+        let mut waits = |is_busy, queued| batcher.should_wait(is_busy, || queued, || Time::ZERO);
+        assert!(!waits(false, 1));
+        assert!(!waits(true, 0));
+        assert!(waits(true, 1));
+        assert!(!waits(true, 2), "the pass has added few requests");
     }
 
     #[test]

@@ -26,9 +26,11 @@ impl<E: Engine> Driver<E> {
     /// more, schedules another poll.
     #[inline]
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
-        let waits = self
-            .batcher
-            .should_wait(|| self.inputs.requests_queued(), || self.clock.now());
+        let waits = self.batcher.should_wait(
+            self.replica.has_requests(),
+            || self.inputs.requests_queued(),
+            || self.clock.now(),
+        );
         if waits {
             self.metrics.batch_delayed();
             // `yield_now` schedules the next poll after the runtime has polled its sockets.

@@ -6,6 +6,8 @@ use futures::future::try_join_all;
 use quorate::engine::Engine;
 use quorate_tests::ClusterSetup;
 use quorate_tests::sum::Sum;
+use tokio::runtime::Builder;
+use tokio::task::{JoinSet, spawn_blocking};
 
 pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
     let setup = ClusterSetup::<E>::new("batching", [1]).on_files();
@@ -28,4 +30,44 @@ pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
     }
     assert_eq!(fewest, 1);
     node.shutdown().await;
+}
+
+/// Returns the number of entries that `callers` tasks need for `writes` writes each.
+async fn entries_of_callers<E: Engine>(callers: usize, writes: usize) -> usize {
+    let setup = ClusterSetup::<E>::new("batching", [1]).on_files();
+    let node = setup.start_node(1, Sum(0));
+    node.propose(0).await.unwrap();
+    let mut tasks = JoinSet::new();
+    for _ in 0..callers {
+        let node = node.clone();
+        tasks.spawn(async move {
+            let mut indexes = Vec::new();
+            for _ in 0..writes {
+                indexes.push(node.propose_indexed(0).await.unwrap());
+            }
+            indexes
+        });
+    }
+    let entries = BTreeSet::from_iter(tasks.join_all().await.concat());
+    node.shutdown().await;
+    entries.len()
+}
+
+/// This scheduler runs the driver right after the caller that wakes it.
+pub(crate) async fn callers_on_multi_thread_runtime_share_entries<E: Engine>() {
+    let count = || {
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder.worker_threads(1).enable_all().build().unwrap();
+        runtime.block_on(entries_of_callers::<E>(64, 20))
+    };
+    // A stall of this process ends a wait early. So try repeatedly.
+    let mut tried = Vec::new();
+    for _ in 0..20 {
+        let commands_per_entry = 64 * 20 / spawn_blocking(count).await.unwrap();
+        if commands_per_entry >= 16 {
+            return;
+        }
+        tried.push(commands_per_entry);
+    }
+    panic!("commands per entry: {tried:?}");
 }

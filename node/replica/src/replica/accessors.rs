@@ -73,9 +73,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns whether no request, log write or leadership transfer is in progress.
     pub fn is_quiet(&self) -> bool {
         (self.members.is_steady() || !self.members.admin.is_transferring)
-            && self.requests.proposals.is_empty()
-            && self.requests.reads.is_empty()
+            && !self.has_requests()
             && self.log.writes.is_idle()
+    }
+
+    /// Returns whether a proposal or a read of this node's clients is in progress.
+    pub fn has_requests(&self) -> bool {
+        !(self.requests.proposals.is_empty() && self.requests.reads.is_empty())
     }
 
     /// Returns the highest index that is both committed and durable on this node.
