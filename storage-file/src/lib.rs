@@ -77,7 +77,7 @@
 //! A node whose log is damaged can rejoin its cluster without the log: see
 //! [`RecoveryMode::Quarantine`].
 //!
-//! `docs/storage-errors.md` lists the classes of errors and their remedies. The operator selects a
+//! `docs/troubleshooting.md` lists the errors and their remedies. The operator selects a
 //! remedy with a [`RecoveryMode`].
 //!
 //! Nothing is ever written after a torn tail, because the log continues in a new file after a

@@ -15,10 +15,10 @@ mod patterns;
 mod publication;
 mod skips;
 mod source_files;
-mod storage_errors;
 mod terms;
 mod tokens;
 mod tree;
+mod troubleshooting;
 
 /// Panics if there are violations, and lists one per line.
 fn assert_none(violations: impl IntoIterator<Item = String>) {

@@ -19,6 +19,30 @@ const ENCODED_BYTES_MAX: usize = 64 << 10;
 /// The structure of a type in one format, as far as it could be derived. The default is the unknown
 /// schema, which matches every type.
 ///
+/// A cluster stores the schemas of its types, and checks each program against them:
+///
+/// | edit | postcard | JSON |
+/// |---|---|---|
+/// | a new variant | passes at the end | passes anywhere |
+/// | a rename | passes, unless a name moves to another field or variant | refused, also with an `alias` |
+/// | another order of fields or variants | refused | passes |
+/// | a new field | refused | needs a new version |
+/// | a removed field, another type, or another encoding | refused | refused |
+///
+/// A new version may change the state in any way, if it declares a conversion. Without a new
+/// version, a program may lack variants, in postcard only the last ones, so that it can roll back.
+///
+/// These changes are not detected:
+///
+/// * a change inside protobuf, inside a type with serde's `tag`, `untagged` or `flatten`, or inside
+///   a `Deserialize` that accepts no sample values
+/// * with `panic = "abort"`, a change in the values of a map whose keys have a custom type, or after
+///   such a type in a tuple
+/// * a change of a type whose schema exceeds 64 KiB
+/// * two unnamed fields of the same type that change places, or a name that gets another meaning
+/// * at a start, a change of queries or answers if the service has neither `snapshot_with_serde!`
+///   nor partitions; its clients still check them
+///
 /// Schemas are stored and sent, so a new variant of any enum in a schema must go at the end.
 #[derive(Clone, Default, Serialize, Deserialize, Debug)]
 pub struct TypeSchema {

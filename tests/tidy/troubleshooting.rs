@@ -1,27 +1,34 @@
-//! Checks that the code contains each message that `docs/storage-errors.md` quotes, so that an
+//! Checks that the code contains each message that `docs/troubleshooting.md` quotes, so that an
 //! operator who searches the page for a message finds it.
 
 use crate::assert_none;
 use crate::tokens::{sequences, string};
 use crate::tree::{Source, files, in_backticks, page};
 
-const PAGE: &str = "docs/storage-errors.md";
+const PAGE: &str = "docs/troubleshooting.md";
 
-/// The directories whose code reports on a log.
-const REPORTERS: [&str; 6] = [
+/// The directories whose code has the quoted messages.
+const REPORTERS: [&str; 8] = [
     "consensus-api/src/",
     "support/durable/src/",
+    "node/client/src/",
     "node/replica/src/",
     "node/src/",
     "paxos/src/",
     "storage-file/src/",
+    "transport-tcp/src/",
 ];
 
-/// Returns the quotations in the first column of the tables. `...` stands for a variable part, so
-/// it separates two fragments.
+/// The start of a table whose first column quotes messages.
+const HEADER: &str = "| the message contains |";
+
+/// Returns the quotations in the first column of the tables of messages. `...` stands for a
+/// variable part, so it separates two fragments.
 fn fragments(page: &str) -> Vec<&str> {
     let cells = page
-        .lines()
+        .split("\n\n")
+        .filter(|paragraph| paragraph.starts_with(HEADER))
+        .flat_map(str::lines)
         .filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
     let quotations = cells.flat_map(in_backticks);
     quotations
@@ -64,7 +71,10 @@ fn quotation_without_message_is_reported() {
         mod tests { fn a() { fail("only a test") } }
     "#;
     let sources = [Source::new("storage-file/src/a.rs", text)];
-    let count = |cell: &str| unknown_fragments(&format!("| {cell} | `run` |"), &sources).len();
+    let count = |cell: &str| {
+        let page = format!("| metric |\n| `no message` |\n\n{HEADER}\n| {cell} | `run` |");
+        unknown_fragments(&page, &sources).len()
+    };
     assert_eq!(count("`is damaged at byte ... so wait`"), 0);
     assert_eq!(count("`is damaged at byte ... so run`"), 1);
     assert_eq!(count("`only a comment`, `only a test`"), 2);
