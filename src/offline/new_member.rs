@@ -81,7 +81,7 @@ impl NewMember {
         };
         format!(
             "Next steps:{lines}{limit}\nStart each node with your usual settings for secrets, TLS and the client port, but with \
-             only the new cluster's addresses. Without these settings, the ports are unprotected and nobody may administer.\n\
+             only the new cluster's addresses.\n\
              If the members' TLS certificates name the cluster, first issue certificates for the new name, \
              such as node-{}.{}.quorate. An archive needs a new directory.\n{}",
             self.node,

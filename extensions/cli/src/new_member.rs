@@ -158,7 +158,7 @@ fn serve_commands(
         peers.join(",")
     );
     let start = format!(
-        "{program} serve --id {} --data {data} {cluster}",
+        "{program} serve --id {} --data {data} {cluster} --no-bootstrap",
         member.node
     );
     let join = format!(

@@ -103,6 +103,20 @@ fn discovery_runs_restored_database() {
 }
 
 #[test]
+fn serve_with_no_bootstrap_refuses_directory_without_log() {
+    let mut process = ProcessCluster::default();
+    let forbidden = format!("{ALONE} --no-bootstrap");
+    let mut command = process.command_for(1, PROGRAM, &forbidden);
+    let refusal = output_of(&mut command).unwrap_err();
+    assert!(refusal.contains("holds no log"), "{refusal}");
+    for words in [ALONE, &forbidden] {
+        let mut command = process.command_for(1, PROGRAM, words);
+        process.launch(1, &mut command).wait_for_log(" serves ");
+        process.terminate(1);
+    }
+}
+
+#[test]
 fn serve_under_systemd_notifies_once_ports_are_open() {
     let mut process = ProcessCluster::default();
     let socket = UnixDatagram::bind(process.path("notify")).unwrap();

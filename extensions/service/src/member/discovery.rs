@@ -35,8 +35,8 @@ pub struct DiscoveryOptions {
     pub learner: bool,
     /// Never bootstraps a new, empty cluster: the machine joins an existing cluster, or runs the
     /// log in --data. Set it on every machine for a restore or a recovery, and once a cluster
-    /// exists.
-    #[arg(long, requires = "seeds")]
+    /// exists. Also works with --peer.
+    #[arg(long)]
     pub no_bootstrap: bool,
     /// On SIGTERM or Ctrl-C, removes this node from the membership once a standby has its vote. For
     /// machines that an autoscaler replaces. Without this option, the machine stays a member.

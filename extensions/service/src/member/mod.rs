@@ -6,7 +6,7 @@
 
 mod archive;
 pub(crate) mod backend;
-mod cluster_name;
+mod bootstrap;
 mod common_options;
 mod discovery;
 pub(crate) mod exposure;

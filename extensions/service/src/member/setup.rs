@@ -16,7 +16,7 @@ use quorate_program::{Explanation, address};
 use crate::configs::Configs;
 use crate::credentials::{Credentials, Reloader};
 use crate::engine::DEFAULT_ENGINE;
-use crate::member::cluster_name::check_new_cluster;
+use crate::member::bootstrap::check_new_cluster;
 use crate::member::exposure::PlannedPort;
 use crate::member::options::MemberOptions;
 use crate::member::peer::unique_peers;

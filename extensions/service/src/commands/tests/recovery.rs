@@ -72,8 +72,9 @@ async fn restore_and_recover_create_directory_of_state_on_disk() {
             fs::write(shell.path().join("new 0/log/RESTORING"), "").unwrap();
             shell.ok(&command);
         }
-        let serve =
-            format!("stored serve --id 1 --data 'new {number}' --cluster b --peer 1=HOST:PORT\n");
+        let serve = format!(
+            "stored serve --id 1 --data 'new {number}' --cluster b --peer 1=HOST:PORT --no-bootstrap\n"
+        );
         assert!(steps.contains(&serve), "{steps}");
         assert!(
             !steps.contains("`quorate") && !steps.contains("Warning"),
