@@ -2,8 +2,7 @@
 
 use quorate::internal::check_cluster_name;
 use quorate::storage::log_owner;
-use quorate_program::Explanation;
-use quorate_text::printable_path;
+use quorate_program::{Explanation, printable_path};
 
 use crate::member::options::MemberOptions;
 use crate::state::LOG;
