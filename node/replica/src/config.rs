@@ -159,9 +159,10 @@ options! {
         /// Number of applied entries (batches) after which the node takes a snapshot. Zero disables
         /// this trigger.
         snapshot_every_entries: u64 = [100_000] in [0 ..],
-        /// Whether a snapshot that is larger than `snapshot_every_bytes` and 64 MiB extends both
-        /// snapshot intervals in proportion to its size. Snapshots then write about as much as the
-        /// log, and the log grows about as large as the state.
+        /// Whether both snapshot intervals grow in proportion to the size of the last snapshot.
+        /// With the default intervals and enough free disk space, the log grows to about four times
+        /// that size. Otherwise only a snapshot that is larger than `snapshot_every_bytes` and 64
+        /// MiB extends the intervals, and the log grows about as large as the state.
         snapshot_interval_grows: bool = [true] in [any],
         /// Bytes of log that are retained behind a snapshot, accurate to 1/16. A follower that was
         /// briefly absent then needs no snapshot, and a stopped node can go back to these entries.

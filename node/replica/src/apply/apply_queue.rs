@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use quorate_consensus_api::health::DiskUsage;
 use quorate_consensus_api::{Entry, Index};
 
 use crate::apply::log_offsets::{LogOffsets, SAMPLE_DISTANCE_BYTES_MIN};
@@ -138,6 +139,12 @@ impl ApplyQueue {
     /// Records the size in bytes of the newest snapshot, which may extend the snapshot interval.
     pub(crate) fn set_snapshot_bytes(&mut self, bytes: u64) {
         self.schedule.set_snapshot_bytes(&self.config, bytes);
+    }
+
+    /// Records the usage of the log's disk, which limits the snapshot interval. `None` counts as a
+    /// disk without room.
+    pub(crate) fn set_disk_usage(&mut self, disk: Option<DiskUsage>) {
+        self.schedule.set_disk_usage(&self.config, disk);
     }
 
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {

@@ -13,12 +13,18 @@
 //! An anchor, a new interval or a new rank moves the turns, which shortens one interval. A token
 //! bucket limits such early snapshots, so the long-run rate rises by at most `1 / SLACK_INTERVALS`.
 
+use quorate_consensus_api::health::DiskUsage;
 use quorate_consensus_api::{Index, NodeId};
 
 use crate::config::NodeConfig;
 
-/// Size in bytes up to which a snapshot never extends the snapshot interval.
+/// Size in bytes up to which a snapshot never extends a configured snapshot interval.
 const SMALL_SNAPSHOT_BYTES: u64 = 64 << 20;
+/// Length of the default interval as a multiple of the snapshot's size, if the disk has room.
+const LOG_PER_SNAPSHOT: u64 = 4;
+/// Number of such intervals that the spare disk space must hold. The log also grows during a
+/// snapshot, and retains entries back to a base.
+const SPARE_INTERVALS: u64 = 4;
 /// Number of intervals that pay for one additional snapshot. Anchors are at least this many
 /// intervals apart on average.
 const SLACK_INTERVALS: u64 = 32;
@@ -64,6 +70,11 @@ pub(crate) struct SnapshotSchedule {
     interval_bytes: u64,
     /// The interval in entries. Zero disables this trigger.
     interval_entries: u64,
+    /// The size of the newest snapshot in bytes.
+    snapshot_bytes: u64,
+    /// The free disk space in bytes that neither the reserve nor the next snapshot needs. Zero while
+    /// it is unknown, as for a log in memory.
+    spare_bytes: u64,
     bytes_since_snapshot: u64,
     entries_since_snapshot: u64,
     /// Bytes of entries since the last anchor, or else since the restored snapshot.
@@ -82,6 +93,8 @@ impl SnapshotSchedule {
         Self {
             interval_bytes: config.snapshot_every_bytes,
             interval_entries: config.snapshot_every_entries,
+            snapshot_bytes: 0,
+            spare_bytes: 0,
             bytes_since_snapshot: 0,
             entries_since_snapshot: 0,
             position_bytes: 0,
@@ -91,14 +104,47 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Extends the interval for a snapshot of `bytes` bytes, so that snapshots write about as much
-    /// as the log at any state size.
+    /// Adapts the interval to a snapshot of `bytes` bytes.
     pub(crate) fn set_snapshot_bytes(&mut self, config: &NodeConfig, bytes: u64) {
+        self.snapshot_bytes = bytes;
+        self.set_interval(config);
+    }
+
+    /// Adapts the interval to the usage of the log's disk. `None` counts as a disk without room.
+    pub(crate) fn set_disk_usage(&mut self, config: &NodeConfig, disk: Option<DiskUsage>) {
+        self.spare_bytes = disk.map_or(0, |disk| {
+            let needed = config.disk_free_bytes_min.saturating_add(disk.data_bytes);
+            disk.free_bytes.saturating_sub(needed)
+        });
+        self.set_interval(config);
+    }
+
+    /// Extends both intervals by the same factor, so that each entry counts as a minimum number of
+    /// bytes, and snapshots write at most about as much as the log at any state size.
+    fn set_interval(&mut self, config: &NodeConfig) {
         if config.snapshot_interval_grows {
-            let factor = (bytes / config.snapshot_every_bytes.max(SMALL_SNAPSHOT_BYTES)).max(1);
+            let unit = config.snapshot_every_bytes.max(SMALL_SNAPSHOT_BYTES);
+            let factor = (self.snapshot_bytes / unit).max(self.default_factor(config));
             self.interval_bytes = config.snapshot_every_bytes.saturating_mul(factor);
             self.interval_entries = config.snapshot_every_entries.saturating_mul(factor);
         }
+    }
+
+    /// Returns the factor by which the default intervals grow into the spare disk space. Returns 1
+    /// for other intervals.
+    fn default_factor(&self, config: &NodeConfig) -> u64 {
+        let default = NodeConfig::default();
+        let unit = default.snapshot_every_bytes;
+        if config.snapshot_every_bytes != unit
+            || config.snapshot_every_entries != default.snapshot_every_entries
+        {
+            return 1;
+        }
+        let wanted = self.snapshot_bytes.div_ceil(unit / LOG_PER_SNAPSHOT);
+        let factor = wanted.min(self.spare_bytes / SPARE_INTERVALS / unit).max(1);
+        // Turns need equal intervals. Voters mostly agree on the three leading bits.
+        let ignored_bits = factor.ilog2().saturating_sub(2);
+        factor >> ignored_bits << ignored_bits
     }
 
     pub(crate) const fn bytes_since_snapshot(&self) -> u64 {

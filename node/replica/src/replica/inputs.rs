@@ -132,6 +132,7 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.log.disk_space.set_disk_space(room, &mut self.cx) {
             self.succession.check_now();
             if room != DiskSpace::Enough {
+                self.apply.queue.set_disk_usage(None);
                 self.apply.free_history(&mut self.cx);
             }
         }
@@ -355,6 +356,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         add_findings(&mut report, findings, &cx.config);
         let low = report.disk.and_then(|disk| disk_low(disk, &cx.config));
         self.apply.set_disk_low(low.is_some(), &mut self.cx);
+        // Without periodic checks, nothing would report that the disk has filled since.
+        let is_monitored = !self.cx.config.health_interval.is_zero() && !self.is_hosted();
+        if is_monitored && !self.log.disk_space.is_full() {
+            self.apply.queue.set_disk_usage(report.disk);
+        }
         self.health.date_problems(&mut report);
         report
     }

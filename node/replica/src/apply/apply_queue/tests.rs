@@ -202,3 +202,56 @@ fn snapshot_interval_after_large_snapshot_grows_with_its_size() {
         Some(64)
     );
 }
+
+/// Returns a queue with a snapshot of `snapshot_mebibytes`, on a disk with `free_gibibytes`.
+fn queue_on_disk(config: NodeConfig, snapshot_mebibytes: u64, free_gibibytes: u64) -> ApplyQueue {
+    let mut queue = ApplyQueue::new(&Arc::new(config), Index::ZERO);
+    queue.set_snapshot_bytes(snapshot_mebibytes << 20);
+    queue.set_disk_usage(Some(DiskUsage {
+        data_bytes: snapshot_mebibytes << 20,
+        free_bytes: free_gibibytes << 30,
+        capacity_bytes: 1 << 40,
+    }));
+    queue
+}
+
+#[test]
+fn default_interval_is_four_snapshots_within_free_disk_space() {
+    let mebibytes = |config, snapshot_mebibytes, free_gibibytes| {
+        let queue = queue_on_disk(config, snapshot_mebibytes, free_gibibytes);
+        (1..=10_000).find(|mebibytes| queue.schedule().fills_interval(mebibytes << 20, 0))
+    };
+    let default = NodeConfig::default;
+    for (snapshot, free, interval) in [
+        (0, 100, 64),
+        (16, 100, 64),
+        (60, 100, 256),
+        (127, 100, 512),
+        (640, 100, 2_560),
+        (700, 100, 2_560),
+        (640, 7, 1_024),
+        (640, 3, 640),
+        (60, 2, 64),
+    ] {
+        assert_eq!(mebibytes(default(), snapshot, free), Some(interval));
+    }
+    for (config, interval) in [
+        (default().snapshot_every_bytes(128 << 20), 640),
+        (default().snapshot_every_entries(1_000), 640),
+        (default().snapshot_interval_grows(false), 64),
+    ] {
+        assert_eq!(mebibytes(config, 640, 100), Some(interval));
+    }
+    let queue = queue_on_disk(default(), 60, 100);
+    assert!(!queue.schedule().fills_interval(0, 399_999));
+    assert!(queue.schedule().fills_interval(0, 400_000));
+}
+
+#[test]
+fn snapshot_is_due_at_once_if_disk_fills_during_long_interval() {
+    let mut queue = queue_on_disk(NodeConfig::default(), 60, 100);
+    queue.dispatch(100 << 20, queue.next(), None);
+    assert!(!queue.is_snapshot_due());
+    queue.set_disk_usage(None);
+    assert!(queue.is_snapshot_due());
+}
