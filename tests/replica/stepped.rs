@@ -264,8 +264,10 @@ impl<E: Engine> SteppedReplica<E> {
             return;
         }
         let received = self.receiving.entry(from).or_default();
-        received.truncate(offset as usize);
-        received.extend_from_slice(&bytes);
+        if offset as usize <= received.len() {
+            received.truncate(offset as usize);
+            received.extend_from_slice(&bytes);
+        }
         if (received.len() as u64) < total {
             return self
                 .replica

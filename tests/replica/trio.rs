@@ -1,7 +1,7 @@
 //! [`Trio`]: the three initial members of a cluster on any engine, with a network that can be
 //! partitioned and disks that can be lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -39,8 +39,10 @@ pub(crate) struct Trio<E: Engine> {
     stalled: Option<u64>,
     /// The suspended node. Frames to it are queued.
     pub(crate) suspended: Option<u64>,
-    /// The network delay of a snapshot chunk.
+    /// The time for which a snapshot chunk occupies its link.
     chunk_delay: Duration,
+    /// The arrival time of the last chunk, by sender and receiver.
+    chunk_arrivals: BTreeMap<(u64, u64), Time>,
     /// Snapshot chunks in flight, and frames for the suspended node: arrival time, sender,
     /// receiver, frame.
     delayed: Vec<(Time, u64, u64, Frame)>,
@@ -128,6 +130,7 @@ impl<E: Engine> Trio<E> {
             stalled: None,
             suspended: None,
             chunk_delay: Duration::ZERO,
+            chunk_arrivals: BTreeMap::new(),
             delayed: Vec::new(),
             config,
             engine: E::Options::default(),
@@ -264,7 +267,7 @@ impl<E: Engine> Trio<E> {
         self.poll(id).iter().map(|sent| sent.to.0).collect()
     }
 
-    /// Delays each further snapshot chunk by `chunk_delay`.
+    /// Lets each further snapshot chunk occupy its link for `chunk_delay`.
     pub(crate) fn slow_down_snapshots(&mut self, chunk_delay: Duration) {
         self.chunk_delay = chunk_delay;
     }
@@ -555,8 +558,9 @@ impl<E: Engine> Trio<E> {
                 copies.map_or(1, |(_, copies)| copies)
             };
             if lane == Lane::Bulk && copies > 0 {
-                self.delayed
-                    .push((self.now + self.chunk_delay, from, to.0, frame));
+                let arrival = self.chunk_arrivals.entry((from, to.0)).or_insert(self.now);
+                *arrival = self.now.max(*arrival) + self.chunk_delay;
+                self.delayed.push((*arrival, from, to.0, frame));
                 continue;
             }
             (0..copies).for_each(|_| self.arrive(from, to.0, frame.clone()));

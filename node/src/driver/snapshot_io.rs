@@ -10,6 +10,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::task::Poll;
 
+use bytes::Bytes;
 use futures::channel::mpsc::{self, UnboundedReceiver};
 use futures::future::{BoxFuture, Either};
 use futures::stream::FuturesUnordered;
@@ -201,7 +202,12 @@ impl SnapshotIo {
     /// Reads a chunk that fits into a frame. The snapshot stays open after the last chunk, because
     /// that chunk may be sent again.
     async fn read(&mut self, read: ChunkRead) -> Result<Chunk, String> {
-        let ChunkRead { to, index, offset } = read;
+        let ChunkRead {
+            to,
+            index,
+            offset,
+            bytes_max,
+        } = read;
         let reader = self.sending.get(&to).ok_or("there is no snapshot")?;
         if index.is_some_and(|index| index != reader.mark().index) {
             return Err("a newer snapshot has replaced it".to_owned());
@@ -210,20 +216,19 @@ impl SnapshotIo {
         let mark = reader.mark().clone();
         // The header of every chunk contains the membership.
         let members = mark.membership.encode().len();
-        let capacity = self
-            .frame_bytes_max
-            .saturating_sub(members)
-            .min(SNAPSHOT_CHUNK_BYTES_MAX);
+        let capacity = self.frame_bytes_max.saturating_sub(members).min(bytes_max);
         if capacity == 0 {
             return Err(format!(
                 "its members take {members} bytes, and a frame has no space left for data"
             ));
         }
-        let bytes = reader.read_at(offset, capacity).await.map_err(|error| {
-            // Free the space of an export at once, because the next transfer may be postponed.
-            self.sending.remove(&to);
-            error.to_string()
-        })?;
+        let bytes = read_full(&**reader, offset, capacity)
+            .await
+            .map_err(|error| {
+                // Free the space of an export at once, because the next transfer may be postponed.
+                self.sending.remove(&to);
+                error.to_string()
+            })?;
         Ok(Chunk {
             mark,
             total,
@@ -284,9 +289,31 @@ impl SnapshotIo {
     }
 }
 
+/// Reads `bytes_max` bytes at `offset`, or up to the end of the snapshot. A single read may end
+/// earlier, such as at the end of a block.
+async fn read_full(
+    reader: &dyn SnapshotReader,
+    offset: u64,
+    bytes_max: usize,
+) -> Result<Bytes, StorageError> {
+    let len = reader.len().saturating_sub(offset).min(bytes_max as u64) as usize;
+    let mut part = reader.read_at(offset, bytes_max).await?;
+    if part.len() >= len {
+        return Ok(part);
+    }
+    let mut chunk = Vec::with_capacity(len);
+    loop {
+        chunk.extend_from_slice(&part);
+        if part.is_empty() || chunk.len() >= len {
+            return Ok(chunk.into());
+        }
+        let end = offset + chunk.len() as u64;
+        part = reader.read_at(end, len - chunk.len()).await?;
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use quorate_consensus_api::{Generation, LogStorage, Membership};
 
     use super::*;
@@ -296,6 +323,38 @@ mod tests {
     /// Size in bytes of a chunk's header without the membership: kind, total, offset, index and
     /// generation.
     const HEAD_BYTES: usize = 1 + 8 + 8 + 8 + 16;
+
+    /// A snapshot of ten bytes, whose reads end at blocks of three bytes.
+    struct Blocks(SnapshotMark);
+
+    #[async_trait::async_trait]
+    impl SnapshotReader for Blocks {
+        fn mark(&self) -> &SnapshotMark {
+            &self.0
+        }
+
+        fn len(&self) -> u64 {
+            10
+        }
+
+        async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
+            let end = (offset / 3 * 3 + 3).min(self.len());
+            Ok((offset as u8..end as u8).take(bytes_max).collect())
+        }
+    }
+
+    #[test]
+    fn chunk_of_short_reads_has_full_size() {
+        let blocks = Blocks(SnapshotMark {
+            index: Index(9),
+            generation: Generation::ZERO,
+            membership: Membership::default(),
+        });
+        let read = |offset, bytes_max| block_on(read_full(&blocks, offset, bytes_max)).unwrap();
+        assert_eq!(read(1, 7), [1, 2, 3, 4, 5, 6, 7][..]);
+        assert_eq!(read(8, 7), [8, 9][..]);
+        assert!(read(10, 7).is_empty());
+    }
 
     #[test]
     fn chunk_with_large_membership_fits_into_frame() {
@@ -329,6 +388,7 @@ mod tests {
                 to: NodeId(2),
                 index: None,
                 offset: 0,
+                bytes_max: SNAPSHOT_CHUNK_BYTES_MAX,
             }))
             .unwrap();
             assert!(!chunk.bytes.is_empty());

@@ -8,7 +8,7 @@ use quorate_consensus_api::Capabilities;
 use crate::kernel::coverage::missing;
 
 /// Marks that occur on every engine and every disk.
-const ALWAYS: [&str; 38] = [
+const ALWAYS: [&str; 40] = [
     "writes answered",
     "reads answered",
     "outcomes unknown",
@@ -17,6 +17,8 @@ const ALWAYS: [&str; 38] = [
     "snapshots taken",
     "snapshots staggered",
     "snapshots received",
+    "snapshot chunks pipelined",
+    "snapshot chunks after a gap",
     "snapshots restored",
     "entries overwritten",
     "writes pipelined",

@@ -1,6 +1,6 @@
 //! Passes frames between the replicas and the simulated network.
 
-use quorate_consensus_api::{Engine, SendError, TransportEvent};
+use quorate_consensus_api::{Engine, Lane, SendError, TransportEvent};
 use quorate_node::low_level::OutgoingFrame;
 
 use super::run::Checked;
@@ -26,7 +26,9 @@ impl<E: Engine> Simulation<E> {
             } else {
                 Route::Lane(frame.lane)
             };
-            let OutgoingFrame { to, frame, .. } = frame;
+            let OutgoingFrame {
+                to, lane, frame, ..
+            } = frame;
             self.report.trace = mix(self.report.trace, frame.len() as u64 ^ to.0 << 32);
             let outgoing = Outgoing {
                 from,
@@ -45,7 +47,11 @@ impl<E: Engine> Simulation<E> {
                 .as_mut()
                 .filter(|_| sent == Err(DropCause::QueueFull))
             {
-                running.replica.not_sent(local, to, None, SendError::Full);
+                if lane == Lane::Bulk {
+                    running.replica.bulk_lane_full(to);
+                } else {
+                    running.replica.not_sent(local, to, None, SendError::Full);
+                }
             }
         }
     }

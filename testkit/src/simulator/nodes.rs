@@ -124,8 +124,18 @@ impl<E: Engine> Simulation<E> {
         self.stopped_by_disk(at, &cause);
     }
 
-    fn read_chunk(&mut self, at: MemberPosition, &ChunkRead { to, index, offset }: &ChunkRead) {
+    fn read_chunk(&mut self, at: MemberPosition, read: &ChunkRead) {
+        let ChunkRead {
+            to,
+            index,
+            offset,
+            bytes_max,
+        } = *read;
         let is_refused = index.is_none() && self.refuse_export(at, to);
+        let received = self.received_bytes(position(to), self.members[at].id, index);
+        if received.is_some_and(|received| received < offset) {
+            self.count("snapshot chunks pipelined");
+        }
         let member = &mut self.members[at];
         let local = member.local(self.queue.now());
         let Some(running) = &mut member.running else {
@@ -145,7 +155,9 @@ impl<E: Engine> Simulation<E> {
             .get(&to)
             .filter(|(mark, _)| index.is_none_or(|it| it == mark.index));
         let chunk = found.map(|(mark, bytes)| {
-            let upto = bytes.len().min(offset as usize + CHUNK_BYTES);
+            let upto = bytes
+                .len()
+                .min(offset as usize + CHUNK_BYTES.min(bytes_max));
             Chunk {
                 mark: mark.clone(),
                 total: bytes.len() as u64,
@@ -160,6 +172,18 @@ impl<E: Engine> Simulation<E> {
         );
     }
 
+    /// Returns the bytes that the member at `at` has of the unfinished snapshot `index` of `from`.
+    fn received_bytes(
+        &self,
+        at: MemberPosition,
+        from: NodeId,
+        index: Option<Index>,
+    ) -> Option<u64> {
+        let running = self.members.get(at)?.running.as_ref()?;
+        let (mark, received) = running.receiving.get(&from)?;
+        (Some(mark.index) == index && !received.is_empty()).then_some(received.len() as u64)
+    }
+
     fn write_chunk(
         &mut self,
         at: MemberPosition,
@@ -168,6 +192,10 @@ impl<E: Engine> Simulation<E> {
         if !self.members[at].has_room_for(chunk.total + self.members[at].limits.snapshot_bytes) {
             self.count("snapshots refused for lack of disk space");
             return Ok(());
+        }
+        let received = self.received_bytes(at, from, Some(chunk.mark.index));
+        if received.is_some_and(|received| received < chunk.offset) {
+            self.count("snapshot chunks after a gap");
         }
         let now = self.queue.now();
         let member = &mut self.members[at];

@@ -46,6 +46,8 @@ impl StateMachine for Heavy {
 struct Chunks {
     /// The number of chunks that each node has sent.
     sent: [AtomicUsize; 3],
+    /// The offsets of the chunks of all nodes.
+    offsets: Mutex<Vec<u64>>,
     limit: Mutex<Option<Limit>>,
 }
 
@@ -66,7 +68,10 @@ impl Chunks {
         *self.limit.lock().unwrap() = limit;
     }
 
-    fn count(&self, sender: u64, network: &LocalNetwork) {
+    fn count(&self, sender: u64, frame: &Frame, network: &LocalNetwork) {
+        // The offset follows the kind, the store ID and the total length.
+        let offset = u64::from_le_bytes(*frame.head[1 + 16 + 8..].first_chunk().unwrap());
+        self.offsets.lock().unwrap().push(offset);
         let before = self.sent[sender as usize - 1].fetch_add(1, Ordering::SeqCst);
         if let Some(limit) = *self.limit.lock().unwrap()
             && limit.sender == sender
@@ -93,9 +98,9 @@ fn start<E: Engine>(keep_bytes: u64) -> (TestCluster<Heavy>, Arc<Chunks>) {
     let setup = setup.transports(move |id| {
         let chunks = counted.clone();
         let network = network.clone();
-        Watched(network.transport(id), move |lane: Lane, _: &Frame| {
+        Watched(network.transport(id), move |lane: Lane, frame: &Frame| {
             if lane == Lane::Bulk {
-                chunks.count(id, &network);
+                chunks.count(id, frame, &network);
             }
         })
     });
@@ -228,8 +233,8 @@ pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
 
 /// A node that restarts while it receives a snapshot gets only the remaining chunks.
 pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
-    /// The number of chunks, out of 11, that arrive before the restart.
-    const CHUNKS: usize = 8;
+    /// The number of chunks before the isolation. The next chunk needs the second acknowledgement.
+    const CHUNKS: usize = 3;
     let (mut cluster, chunks) = start::<E>(0);
     let [sender, other, lagging] = leave_one_behind(&mut cluster).await;
     cluster.stop(other).await; // leaves only a single possible sender
@@ -243,7 +248,7 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     cluster.stop(lagging).await;
     chunks.set_limit(None);
     cluster.network.heal();
-    let before = chunks.sent(sender);
+    let mut before = std::mem::take(&mut *chunks.offsets.lock().unwrap());
     cluster.start(lagging);
     let read = async || {
         cluster
@@ -252,12 +257,12 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
             .await
     };
     while read().await != Ok((101, 5 << 19)) {}
-    // Three chunks were missing. The first may be requested twice, and a slow machine may resend
-    // another.
-    let sent = chunks.sent(sender) - before;
+    // A new transfer begins with the first chunk, whose acknowledgement says where to resume.
+    before.retain(|offset| *offset > 0);
+    let after = chunks.offsets.lock().unwrap();
     assert!(
-        sent < CHUNKS,
-        "{sent} chunks were sent to a node that had {CHUNKS}"
+        !after.contains(&before[0]),
+        "{before:?}, and then {after:?}"
     );
 }
 

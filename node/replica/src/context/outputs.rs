@@ -203,6 +203,8 @@ pub struct ChunkRead {
     pub index: Option<Index>,
     /// The byte offset of the chunk.
     pub offset: u64,
+    /// Maximum size of the chunk in bytes.
+    pub bytes_max: usize,
 }
 
 /// A chunk of a snapshot.

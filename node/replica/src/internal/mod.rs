@@ -58,3 +58,4 @@ pub use crate::requests::proposals::APPLY_BEHIND;
 pub use crate::requests::proposals::NODE_STOPPED;
 pub use crate::requests::stage::{Stage, StageObserver};
 pub use crate::service_schema::ProgramSchema;
+pub use crate::transfer::adaptive_window::AdaptiveWindow;

@@ -277,6 +277,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
+    /// Reports that the transport has refused a frame of the bulk lane for `to`, because its queue
+    /// is full. Call it instead of [`not_sent`](Self::not_sent).
+    pub fn bulk_lane_full(&mut self, to: NodeId) {
+        self.transfers.sending.record_refused(to);
+    }
+
     /// Reports that the snapshot at `index` from the peer `from` is written up to `offset`.
     pub fn chunk_written(&mut self, from: NodeId, index: Index, offset: u64) {
         self.cx.send(from, PeerMessage::ChunkAck { index, offset });

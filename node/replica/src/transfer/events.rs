@@ -11,8 +11,8 @@ use crate::context::outputs::Chunk;
 use crate::members::stores::lacks_stores;
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
-use crate::transfer::SnapshotTransfers;
 use crate::transfer::deferred::DelegatedTransfer;
+use crate::transfer::{SnapshotTransfers, request_read};
 
 impl SnapshotTransfers {
     /// Starts a snapshot transfer to `to`. A leader delegates it to a follower if `snapshot_source`
@@ -167,6 +167,7 @@ impl SnapshotTransfers {
                         offset,
                     };
                     cx.send_with(to, &message, Attachment::from(bytes), None);
+                    request_read(self.sending.read_ahead(to), cx);
                 }
                 true
             }

@@ -3,11 +3,13 @@
 //!
 //! A leader may *delegate* a transfer to a follower, which then sends its own snapshot.
 
+pub(crate) mod adaptive_window;
 mod deferred;
 pub(crate) mod delegation;
 mod events;
 pub(crate) mod failures;
 mod fetch;
+mod in_flight;
 pub(crate) mod sending;
 
 use std::time::Duration;
@@ -363,7 +365,8 @@ mod tests {
             [Action::ReadChunk(ChunkRead {
                 to,
                 index: None,
-                offset: 0
+                offset: 0,
+                bytes_max: sending::SMALL_CHUNK_BYTES,
             })]
         );
     }

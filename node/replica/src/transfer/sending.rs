@@ -1,9 +1,8 @@
 //! [`OutgoingTransfers`]: the sending side of snapshot transfers.
 //!
-//! Each peer gets one chunk at a time: a chunk is read, sent and acknowledged before the next chunk
-//! is read. So a transfer needs the memory of a single chunk, and a receiver that restarts reports
-//! where to resume. The timeout adapts to the measured time per chunk, so a rate-limited lane
-//! causes no retransmissions.
+//! Chunks are read one at a time, and a window of them is in flight. A receiver that restarts
+//! reports where to resume. The window, the size of the chunks and the timeout adapt to the measured
+//! round trips, so a rate-limited lane causes no retransmissions.
 //!
 //! After a snapshot could not be read, the next transfer waits for a backoff, because reading the
 //! first chunk may copy a whole database.
@@ -13,12 +12,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_consensus_api::{Index, NodeId, Time};
+use quorate_consensus_api::{Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, Time};
 use quorate_mutation::mutated;
 use quorate_retry::Backoff;
 
 use crate::apply::retention::NO_INDEX;
 use crate::context::outputs::{Chunk, ChunkRead};
+use crate::transfer::in_flight::{Ack, ChunksInFlight};
 
 /// The outgoing snapshot transfers, by receiver.
 #[derive(Debug)]
@@ -39,18 +39,19 @@ struct OutgoingTransfer {
     index: Option<Index>,
     /// The length of the snapshot in bytes.
     total: u64,
-    /// The byte offset of the chunk in flight.
-    offset: u64,
+    in_flight: ChunksInFlight,
+    /// Whether the next chunk is being read.
+    is_reading: bool,
+    /// Maximum size of the next chunk in bytes.
+    chunk_bytes_max: usize,
     /// Number of consecutive attempts without progress.
     attempts: u32,
     /// Number of times that the peer has lost chunks that it had acknowledged.
     rewinds: u32,
-    /// The time at which the chunk in flight was sent.
-    sent_at: Time,
     /// The current timeout for an acknowledgement.
     timeout: Duration,
-    /// The time at which to resend the chunk in flight, or to read the first chunk of a postponed
-    /// transfer. [`WHILE_READING`] while the chunk is being read.
+    /// The time at which to resend the first unacknowledged chunk, or to read the first chunk of a
+    /// postponed transfer. [`WHILE_READING`] while the transfer only waits for a read.
     retry_at: Time,
     /// The time since which the transport has reported the peer as unreachable.
     lost_since: Option<Time>,
@@ -61,12 +62,27 @@ struct OutgoingTransfer {
 impl OutgoingTransfer {
     /// Returns whether the transfer waits for the backoff after a failed read.
     fn is_postponed(&self) -> bool {
-        self.index.is_none() && !self.is_reading()
+        self.index.is_none() && !self.is_reading
     }
 
-    /// Returns whether a chunk is being read from the snapshot.
-    fn is_reading(&self) -> bool {
-        self.retry_at == WHILE_READING
+    /// Begins the read of the next chunk.
+    fn read(&mut self, to: NodeId) -> ChunkRead {
+        self.is_reading = true;
+        if self.in_flight.is_empty() {
+            self.retry_at = WHILE_READING;
+        }
+        ChunkRead {
+            to,
+            index: self.index,
+            offset: self.in_flight.next_offset(),
+            bytes_max: self.chunk_bytes_max,
+        }
+    }
+
+    /// Begins the read of the next chunk, if there is such a chunk and the window has room for it.
+    fn read_ahead(&mut self, to: NodeId) -> Option<ChunkRead> {
+        let has_more = self.in_flight.next_offset() < self.total;
+        (has_more && !self.is_reading && self.in_flight.has_room()).then(|| self.read(to))
     }
 }
 
@@ -95,8 +111,12 @@ pub(crate) enum Overdue {
     Failed(NodeId),
 }
 
-/// The retry time of a transfer whose chunk is being read. No retry is due then.
+/// The retry time of a transfer that only waits for a read. No retry is due then.
 const WHILE_READING: Time = Time::MAX;
+/// Size of a chunk in bytes on a link that is slow or not measured. Timeouts wait for whole chunks.
+pub(super) const SMALL_CHUNK_BYTES: usize = SNAPSHOT_CHUNK_BYTES_MAX / 4;
+/// Number of chunks that a link must carry within the initial timeout to get chunks of full size.
+const FAST_LINK_CHUNKS: u32 = 8;
 /// Number of consecutive unacknowledged attempts after which a transfer fails. The engine may
 /// request another transfer.
 const ATTEMPTS_MAX: u32 = 10;
@@ -143,7 +163,9 @@ impl OutgoingTransfers {
         if !self.is_backing_off(now) {
             return Some(first);
         }
-        self.sending.get_mut(&first.to)?.retry_at = self.readable_at;
+        let sending = self.sending.get_mut(&first.to)?;
+        sending.is_reading = false;
+        sending.retry_at = self.readable_at;
         None
     }
 
@@ -162,7 +184,7 @@ impl OutgoingTransfers {
         } else if self
             .sending
             .get(&to)
-            .is_some_and(OutgoingTransfer::is_reading)
+            .is_some_and(|sending| sending.is_reading)
         {
             let backoff = Backoff::new(self.retry_after / 4, self.retry_after * READ_FACTOR_MAX);
             self.readable_at = now + backoff.delay(self.failed_reads);
@@ -183,21 +205,17 @@ impl OutgoingTransfers {
         let sending = OutgoingTransfer {
             index: None,
             total: 0,
-            offset: 0,
+            in_flight: ChunksInFlight::default(),
+            is_reading: false,
+            chunk_bytes_max: SMALL_CHUNK_BYTES,
             attempts: 0,
             rewinds: 0,
-            sent_at: Time::ZERO,
             timeout: self.retry_after,
             retry_at: WHILE_READING,
             lost_since: None,
             on_behalf_of: None,
         };
-        self.sending.insert(to, sending);
-        Some(ChunkRead {
-            to,
-            index: None,
-            offset: 0,
-        })
+        Some(self.sending.entry(to).or_insert(sending).read(to))
     }
 
     /// Starts a transfer that `leader` has delegated, and returns the first chunk to read. If a
@@ -249,14 +267,34 @@ impl OutgoingTransfers {
             return false;
         };
         let index = chunk.mark.index;
-        if sending.offset != chunk.offset || sending.index.is_some_and(|known| known != index) {
+        let is_next = sending.is_reading && sending.in_flight.next_offset() == chunk.offset;
+        if !is_next || sending.index.is_some_and(|known| known != index) {
             return false;
         }
         sending.index = Some(index);
         sending.total = chunk.total;
-        sending.sent_at = now;
-        sending.retry_at = now + sending.timeout;
+        sending.is_reading = false;
+        if sending.in_flight.is_empty() {
+            sending.retry_at = now + sending.timeout;
+        }
+        sending.in_flight.push(now, chunk.bytes.len() as u64);
         true
+    }
+
+    /// Returns the next chunk to read for `to`, if the window has room for it.
+    pub(crate) fn read_ahead(&mut self, to: NodeId) -> Option<ChunkRead> {
+        self.sending.get_mut(&to)?.read_ahead(to)
+    }
+
+    /// Records that the transport had no room for the last chunk for `to`. That chunk is read again
+    /// after the next acknowledgement or the timeout.
+    pub(crate) fn record_refused(&mut self, to: NodeId) {
+        if let Some(sending) = self.sending.get_mut(&to)
+            && !sending.in_flight.is_empty()
+        {
+            sending.in_flight.take_back();
+            sending.is_reading = false;
+        }
     }
 
     /// Returns whether `offset` is the end of the snapshot that is being sent to `to`.
@@ -265,9 +303,7 @@ impl OutgoingTransfers {
         sending.is_some_and(|sending| sending.index == Some(index) && sending.total == offset)
     }
 
-    /// Handles an acknowledgement up to `offset`, and returns the next chunk to read. Returns
-    /// `None` if that chunk is already in flight. The acknowledgement then belongs to a duplicate,
-    /// and sending again would perpetuate the duplication.
+    /// Handles an acknowledgement up to `offset`, and returns the next chunk to read, if any.
     pub(crate) fn handle_ack(
         &mut self,
         now: Time,
@@ -278,33 +314,41 @@ impl OutgoingTransfers {
         let sending = self
             .sending
             .get_mut(&to)
-            .filter(|sending| sending.index == Some(index))?;
-        if sending.is_reading() || offset == sending.offset {
-            return None;
+            .filter(|sending| sending.index == Some(index) && offset < sending.total)?;
+        let next_offset = sending.in_flight.next_offset();
+        let has_timed_out = sending.attempts > 0;
+        match sending.in_flight.acknowledge(now, offset, has_timed_out) {
+            Ack::Ignored => return None,
+            Ack::Gap => {}
+            Ack::Rewound => {
+                sending.attempts += 1;
+                sending.rewinds += 1;
+            }
+            Ack::Advanced(measured) => {
+                sending.attempts = 0;
+                if let Some(measured) = measured {
+                    sending.timeout = (measured.round_trip * 2)
+                        .clamp(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
+                    let is_fast = measured.per_chunk <= self.retry_after / FAST_LINK_CHUNKS;
+                    sending.chunk_bytes_max = if is_fast {
+                        SNAPSHOT_CHUNK_BYTES_MAX
+                    } else {
+                        SMALL_CHUNK_BYTES
+                    };
+                }
+            }
         }
-        // Measure only chunks that were sent once, because otherwise it is unknown which copy was
-        // acknowledged (Karn and Partridge 1987).
-        if sending.attempts == 0 {
-            let measured = now.since(sending.sent_at) * 2;
-            sending.timeout =
-                measured.clamp(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
-        }
-        sending.attempts = if offset > sending.offset {
-            0
+        // The result of a read at another offset is dropped.
+        sending.is_reading &= sending.in_flight.next_offset() == next_offset;
+        sending.retry_at = if sending.in_flight.is_empty() {
+            WHILE_READING
         } else {
-            sending.attempts + 1
+            now + sending.timeout
         };
-        sending.rewinds += u32::from(offset < sending.offset);
-        sending.offset = offset;
-        sending.retry_at = WHILE_READING;
         // Some transports report only lost connections, so an acknowledgement marks the peer as
         // reachable.
         sending.lost_since = None;
-        Some(ChunkRead {
-            to,
-            index: sending.index,
-            offset,
-        })
+        sending.read_ahead(to)
     }
 
     /// Ends the transfer to `to`. If `index` is given, it must match the transfer's snapshot.
@@ -392,183 +436,11 @@ impl OutgoingTransfers {
             let backoff = Backoff::new(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
             sending.timeout = backoff.after(sending.timeout);
         }
-        sending.retry_at = WHILE_READING;
-        Some(Overdue::Resend(ChunkRead {
-            to: *to,
-            index: sending.index,
-            offset: sending.offset,
-        }))
+        sending.in_flight.go_back();
+        sending.chunk_bytes_max = SMALL_CHUNK_BYTES;
+        Some(Overdue::Resend(sending.read(*to)))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-    use quorate_consensus_api::{Generation, Membership, SnapshotMark};
-
-    use super::*;
-
-    const PEER: NodeId = NodeId(2);
-    const TOTAL: u64 = 8;
-    const RETRY_AFTER: Duration = Duration::from_secs(2);
-
-    fn chunk(offset: u64) -> Chunk {
-        let generation = Generation::ZERO;
-        let membership = Membership::default();
-        let mark = SnapshotMark {
-            index: Index(9),
-            generation,
-            membership,
-        };
-        Chunk {
-            mark,
-            total: TOTAL,
-            offset,
-            bytes: Bytes::from_static(b"x"),
-        }
-    }
-
-    /// Returns a transfer whose first chunk has been sent.
-    fn started_transfer() -> OutgoingTransfers {
-        let mut transfers = OutgoingTransfers::new(RETRY_AFTER);
-        let first = transfers.begin(PEER).expect("no transfer is in flight");
-        assert!(transfers.record_sent(Time::ZERO, PEER, &chunk(first.offset)));
-        transfers
-    }
-
-    /// Sends a snapshot of eight chunks over a lane that takes `chunk_takes` per chunk. Returns the
-    /// number of chunks sent, and the end time.
-    fn send(chunk_takes: Duration) -> (u64, Time) {
-        let mut transfers = OutgoingTransfers::new(RETRY_AFTER);
-        let mut now = Time::ZERO;
-        let mut free_at = Time::ZERO;
-        let mut sent = 0;
-        let mut acks: Vec<(Time, u64)> = Vec::new();
-        let mut next = transfers.begin(PEER);
-        loop {
-            if let Some(read) = next.take() {
-                assert!(transfers.record_sent(now, PEER, &chunk(read.offset)));
-                free_at = free_at.max(now) + chunk_takes;
-                acks.push((free_at, read.offset + 1));
-                sent += 1;
-            }
-            let acked_at = acks.first().map_or(Time::MAX, |(at, _)| *at);
-            now = acked_at.min(transfers.next_deadline());
-            if now == acked_at {
-                let (_, offset) = acks.remove(0);
-                if transfers.is_complete(PEER, Index(9), offset) || offset == TOTAL {
-                    return (sent, now);
-                }
-                next = transfers.handle_ack(now, PEER, Index(9), offset);
-            } else {
-                let Some(Overdue::Resend(again)) = transfers.take_overdue(now) else {
-                    panic!("the transfer failed");
-                };
-                next = Some(again);
-            }
-        }
-    }
-
-    #[test]
-    fn fast_lane_sends_each_chunk_once() {
-        assert_eq!(send(Duration::from_millis(10)).0, TOTAL);
-        assert_eq!(send(RETRY_AFTER * 9 / 10).0, TOTAL);
-    }
-
-    /// At a rate limit of 64 KiB per second, a chunk of 1 MiB takes 16 s.
-    #[test]
-    fn slow_lane_resends_few_chunks() {
-        let (sent, ended) = send(Duration::from_secs(16));
-        assert!(
-            sent <= TOTAL + 6,
-            "{sent} chunks were sent instead of {TOTAL}"
-        );
-        assert!(ended <= Time::ZERO + Duration::from_secs(16 * (TOTAL + 6)));
-    }
-
-    #[test]
-    fn unacknowledged_chunk_is_resent_until_attempts_run_out() {
-        let mut transfers = started_transfer();
-        for _ in 0..ATTEMPTS_MAX {
-            let now = transfers.next_deadline();
-            let Some(Overdue::Resend(again)) = transfers.take_overdue(now) else {
-                panic!("the chunk is not resent");
-            };
-            assert!(transfers.record_sent(now, PEER, &chunk(again.offset)));
-        }
-        let now = transfers.next_deadline();
-        assert_eq!(transfers.take_overdue(now), Some(Overdue::Failed(PEER)));
-        assert!(now < Time::ZERO + RETRY_AFTER * TIMEOUT_FACTOR_MAX * ATTEMPTS_MAX);
-    }
-
-    #[test]
-    fn unreachable_peer_fails_transfer_early() {
-        let mut transfers = started_transfer();
-        transfers.set_reachable(Time(1), PEER, false);
-        transfers.set_reachable(Time(2), PEER, true);
-        transfers.set_reachable(Time(3), PEER, false);
-        transfers.set_reachable(Time(4), PEER, false);
-        let ended = loop {
-            let now = transfers.next_deadline();
-            match transfers.take_overdue(now).expect("the chunk is overdue") {
-                Overdue::Resend(again) => {
-                    assert!(transfers.record_sent(now, PEER, &chunk(again.offset)));
-                }
-                Overdue::Failed(gone) => break (gone, now),
-            }
-        };
-        assert_eq!(ended, (PEER, Time(3) + RETRY_AFTER * ABSENCE_FACTOR_MAX));
-    }
-
-    /// Some transports do not report that a peer is reachable again.
-    #[test]
-    fn acknowledgement_from_unreachable_peer_keeps_transfer() {
-        let mut transfers = started_transfer();
-        transfers.set_reachable(Time(1), PEER, false);
-        transfers
-            .handle_ack(Time(2), PEER, chunk(0).mark.index, 5)
-            .expect("the next chunk");
-        assert_eq!(
-            transfers.next_deadline(),
-            Time::MAX,
-            "the next chunk is being read"
-        );
-    }
-
-    /// A follower with a delegated transfer is elected. Its own engine now waits for the end of the
-    /// transfer.
-    #[test]
-    fn delegated_transfer_requested_by_own_engine_becomes_own() {
-        let mut transfers = OutgoingTransfers::new(RETRY_AFTER);
-        assert!(transfers.begin_for(Time::ZERO, PEER, NodeId(1)).is_some());
-        assert!(!transfers.is_sending_itself(PEER));
-        assert_eq!(
-            transfers.progress_report_due(transfers.next_deadline()),
-            Some((NodeId(1), PEER))
-        );
-        assert!(transfers.begin(PEER).is_none(), "the transfer is in flight");
-        assert!(transfers.is_sending_itself(PEER));
-        assert_eq!(
-            transfers.end(PEER, None),
-            Some(EndedTransfer { leader: None })
-        );
-    }
-
-    #[test]
-    fn restarted_receiver_sets_resume_offset() {
-        let mut transfers = started_transfer();
-        assert_eq!(
-            transfers
-                .handle_ack(Time(1), PEER, Index(9), 3)
-                .map(|read| read.offset),
-            Some(3)
-        );
-        assert!(transfers.record_sent(Time(2), PEER, &chunk(3)));
-        assert_eq!(
-            transfers
-                .handle_ack(Time(3), PEER, Index(9), 0)
-                .map(|read| read.offset),
-            Some(0)
-        );
-    }
-}
+mod tests;

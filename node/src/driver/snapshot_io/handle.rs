@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::channel::mpsc::UnboundedSender;
 use quorate_consensus_api::{Index, NodeId, Time};
+use quorate_replica::internal::AdaptiveWindow;
 use tokio::task::JoinHandle;
 
 use crate::driver::snapshot_io::ChunkRequest;
@@ -13,6 +14,9 @@ use crate::driver::snapshot_io::ChunkRequest;
 /// Time without a chunk after which an incoming snapshot is closed. The peer can resume the
 /// transfer later.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of queued requests from which received chunks are dropped, which bounds their memory while
+/// the disk hangs. The windows of two senders fit.
+const QUEUED_MAX: usize = 2 * AdaptiveWindow::CHUNKS_MAX;
 
 /// The driver's handle to the snapshot I/O task. It tracks the open snapshots, because their files
 /// occupy disk space even after a newer snapshot has replaced them.
@@ -45,6 +49,7 @@ impl SnapshotIoHandle {
     pub(crate) fn send(&mut self, now: Time, request: ChunkRequest) {
         match &request {
             ChunkRequest::Read(read) => drop(self.sending.insert(read.to)),
+            ChunkRequest::Write(_) if self.requests.len() >= QUEUED_MAX => return,
             ChunkRequest::Write(write) => {
                 self.receiving
                     .insert(write.from, (now, write.chunk.mark.index));
@@ -97,6 +102,36 @@ mod tests {
 
     use super::*;
 
+    fn write() -> ChunkRequest {
+        let mark = SnapshotMark {
+            index: Index(9),
+            generation: Generation::ZERO,
+            membership: Membership::default(),
+        };
+        let chunk = Chunk {
+            mark,
+            total: 2,
+            offset: 0,
+            bytes: vec![0].into(),
+        };
+        ChunkRequest::Write(ChunkWrite {
+            from: NodeId(2),
+            store: StoreId(2),
+            chunk,
+        })
+    }
+
+    #[tokio::test]
+    async fn chunks_for_hung_disk_are_dropped() {
+        let (sender, mut receiver) = unbounded();
+        let mut handle = SnapshotIoHandle::new(sender, tokio::spawn(async {}));
+        for _ in 0..2 {
+            (0..3 * QUEUED_MAX).for_each(|_| handle.send(Time(0), write()));
+            let queued = std::iter::from_fn(|| receiver.try_recv().ok()).count();
+            assert_eq!(queued, QUEUED_MAX);
+        }
+    }
+
     #[test]
     fn snapshot_after_transfer_ends_is_closed_once() {
         let (sender, mut receiver) = unbounded();
@@ -111,6 +146,7 @@ mod tests {
                     to,
                     index: Some(Index(9)),
                     offset: 0,
+                    bytes_max: 1,
                 }),
             );
             receiver.try_recv().expect("the read request was sent");
@@ -136,25 +172,7 @@ mod tests {
             .build()
             .unwrap();
         let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));
-        let mark = SnapshotMark {
-            index: Index(9),
-            generation: Generation::ZERO,
-            membership: Membership::default(),
-        };
-        let chunk = Chunk {
-            mark,
-            total: 2,
-            offset: 0,
-            bytes: vec![0].into(),
-        };
-        handle.send(
-            Time(0),
-            ChunkRequest::Write(ChunkWrite {
-                from: NodeId(2),
-                store: StoreId(2),
-                chunk,
-            }),
-        );
+        handle.send(Time(0), write());
         receiver.try_recv().expect("the write request was sent");
         handle.close(Time(1), Index(8), |_| false);
         assert!(receiver.try_recv().is_err());
