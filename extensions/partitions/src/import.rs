@@ -1,5 +1,5 @@
 //! Imports an image into an empty partition with the same keys, from any host: [`begin`], [`write`]
-//! for each chunk, [`load`], [`inherit`] for each part of its records, and [`open`].
+//! for all chunks, [`load`], [`inherit`] for each part of its records, and [`open`].
 //! The importer first calls [`check_format`], and passes
 //! each page of an older version through [`migrate`].
 //!
@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use quorate_consensus_api::{GroupId, Index};
 use quorate_node::internal::NodeInternals;
 use quorate_retry::RetrySafety;
@@ -29,6 +30,11 @@ use crate::shard::import::ImportStep;
 use crate::shard::inheritance::Inherited;
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::span::Span;
+
+/// Maximum size in bytes of the chunks in one request of an importer, unless it has a single chunk.
+pub(crate) const BATCH_BYTES_MAX: usize = 3 << 20;
+/// Maximum number of chunks in one request of an importer.
+pub(crate) const BATCH_CHUNKS_MAX: usize = 32;
 
 /// The response of a partition that serves the image of an import.
 const OPENED: Progress = Progress::Import(ImportStage::Opened);
@@ -121,37 +127,59 @@ pub(crate) async fn allow_splits(
     stage_of(&send(router, id, span, ImportStep::AllowSplits).await?)
 }
 
-/// Delivers the chunk `number` of `image`. The partition must have received all earlier chunks.
-/// Is refused if a host of the partition has no disk space for the chunk.
+/// Delivers `chunks` of `image`, from the chunk `first` on. The partition must have received all
+/// earlier chunks. Is refused if a host of the partition has no disk space for the chunks.
 pub(crate) async fn write(
     router: &Router,
     id: u64,
     image: &Image,
-    number: u64,
-    chunk: Bytes,
+    first: u64,
+    chunks: &[Bytes],
 ) -> Result<(), Error> {
     check_storage(router, image.format())?;
     // A page that does not decode would stop all replicas.
     if image.is_on_disk {
-        let checked = router.context.partition_type.check_command(chunk.clone());
-        checked.map_err(|error| unusable(&image.span, error))?;
+        for chunk in chunks {
+            let checked = router.context.partition_type.check_command(chunk.clone());
+            checked.map_err(|error| unusable(&image.span, error))?;
+        }
     }
     if let Ok(group) = group_of(&router.context.latest.get(), &image.span) {
-        let room = CheckRoom::Bytes(chunk.len() as u64);
+        let room = CheckRoom::Bytes(chunks.iter().map(|chunk| chunk.len() as u64).sum());
         room.on_hosts_of(router, group).await?;
     }
-    let step = ImportStep::Chunk {
-        number,
-        version: image.version,
-        bytes: chunk,
-    };
-    match stage_of(&send(router, id, &image.span, step).await?)? {
-        ImportStage::Receiving { chunks } if chunks <= number => Err(Error::refused(format!(
-            "the partition {} needs chunk {chunks} first",
-            image.span
-        ))),
-        _ => Ok(()),
+    let end = first.saturating_add(chunks.len() as u64);
+    let mut next = first;
+    let mut window = BATCH_CHUNKS_MAX;
+    while next < end {
+        let missing = (first..end).zip(chunks).skip((next - first) as usize);
+        let steps = missing.take(window).map(|(number, chunk)| {
+            let step = ImportStep::Chunk {
+                number,
+                version: image.version,
+                bytes: chunk.clone(),
+            };
+            send(router, id, &image.span, step)
+        });
+        let mut received = 0;
+        for progress in join_all(steps).await {
+            match stage_of(&progress?)? {
+                ImportStage::Receiving { chunks } => received = received.max(chunks),
+                ImportStage::Loaded | ImportStage::Opened => return Ok(()),
+            }
+        }
+        if received <= next {
+            return Err(Error::refused(format!(
+                "the partition {} needs chunk {received} first",
+                image.span
+            )));
+        }
+        // The partition ignores a chunk that has overtaken an earlier chunk. Send only as many at
+        // once as have arrived in order.
+        window = (received - next).min(window as u64) as usize;
+        next = received;
     }
+    Ok(())
 }
 
 /// Checks that the partition has received `image` completely, and loads it. The partition stays

@@ -26,7 +26,7 @@ use crate::span::Span;
 use crate::timer::sleep;
 
 /// Maximum size in bytes of a chunk of the file.
-const CHUNK_BYTES_MAX: usize = 1 << 20;
+const CHUNK_BYTES_MAX: usize = crate::import::BATCH_BYTES_MAX;
 
 /// An upload in progress. Any host can continue it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -35,7 +35,7 @@ pub(crate) struct Upload {
     host: NodeId,
     /// Also the ID of the resulting export.
     id: ExportId,
-    /// The size of the chunks to send.
+    /// Maximum size of a chunk in bytes.
     pub(crate) chunk_bytes: usize,
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_client::ClientCredentials;
-use quorate_consensus_api::{GroupId, NodeId, Payload};
+use quorate_consensus_api::{Clock, GroupId, NodeId, Payload, Time};
 use quorate_node::internal::Erased;
 
 use self::protocol::{AdminRequest, Description};
@@ -31,6 +31,9 @@ trait Channel: Send + Sync {
 
     /// Returns true if the service behind the channel has partitions.
     fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>>;
+
+    /// Returns the time on the caller's monotonic clock.
+    fn now(&self) -> Time;
 }
 
 impl Channel for AnyPartitions {
@@ -41,6 +44,10 @@ impl Channel for AnyPartitions {
     fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async { Ok(true) })
     }
+
+    fn now(&self) -> Time {
+        self.router().context.clock.now()
+    }
 }
 
 impl Channel for RemoteHosts {
@@ -50,6 +57,10 @@ impl Channel for RemoteHosts {
 
     fn is_partitioned(&self) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(self.serve_partitions())
+    }
+
+    fn now(&self) -> Time {
+        self.clock.now()
     }
 }
 
@@ -239,6 +250,11 @@ impl PartitionsAdmin {
                 format!("the host's response does not decode: {error}; use the same version"),
             )
         })
+    }
+
+    /// Returns the time on the caller's monotonic clock, which a simulator may replace.
+    pub(crate) fn now(&self) -> Time {
+        self.channel.now()
     }
 }
 

@@ -105,7 +105,7 @@ pub(crate) enum AdminRequest {
 pub(crate) enum RestoreStep {
     /// Stops the empty partition from serving.
     Begin(Span),
-    /// Delivers the chunk `number` of `image`. Only the keys and the format of `image` matter.
+    /// Delivers the chunk `number` of `image`, for a client of release 0.1.3.
     Write {
         image: Image,
         number: u64,
@@ -121,6 +121,13 @@ pub(crate) enum RestoreStep {
     AllowSplits(Span),
     /// Delivers a part of the records that belong to the loaded image.
     Inherit(Span, Inherited),
+    /// Delivers consecutive chunks of `image`, from the chunk `first` on. Only the keys and the
+    /// format of `image` matter.
+    WriteBatch {
+        image: Image,
+        first: u64,
+        chunks: Vec<Bytes>,
+    },
 }
 
 /// The identity of a cluster.

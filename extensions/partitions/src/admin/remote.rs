@@ -30,7 +30,7 @@ pub(super) struct RemoteHosts {
     hosts: Vec<ExtensionClient<AdminRequest>>,
     /// The position of the host that has responded last.
     preferred: AtomicUsize,
-    clock: SystemClock,
+    pub(super) clock: SystemClock,
 }
 
 impl RemoteHosts {

@@ -14,7 +14,7 @@ use crate::router::Router;
 use crate::shard::request::encode_with_header;
 use crate::{export, upload};
 
-/// Maximum bytes of a request. The largest requests are a chunk of an image, and a plan.
+/// Maximum bytes of a request. The largest requests are a batch of chunks, and a plan.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// The extension of a client listener that serves [`PartitionsAdmin`](crate::PartitionsAdmin).
@@ -116,7 +116,12 @@ async fn execute_import(router: &Router, id: u64, step: RestoreStep) -> Result<B
             image,
             number,
             chunk,
-        } => encode(import::write(router, id, &image, number, chunk).await),
+        } => encode(import::write(router, id, &image, number, &[chunk]).await),
+        RestoreStep::WriteBatch {
+            image,
+            first,
+            chunks,
+        } => encode(import::write(router, id, &image, first, &chunks).await),
         RestoreStep::Load(image) => encode(import::load(router, id, &image).await),
         RestoreStep::Inherit(span, part) => encode(import::inherit(router, id, &span, part).await),
         RestoreStep::Open(span) => encode(import::open(router, id, &span).await),

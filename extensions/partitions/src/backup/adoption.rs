@@ -12,6 +12,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::AdminRequest;
+use crate::backup::batch_size::BatchSize;
+use crate::backup::export_reader::ExportReader;
 use crate::backup::image_restore::{ImageRestore, check_layout, refused_early};
 use crate::backup::restore::{CHANGED, RestoreTarget};
 use crate::backup::{Error, Restored, Summary};
@@ -64,9 +66,11 @@ impl PartitionsAdmin {
         let bytes = backup.seek(SeekFrom::End(0)).await.map_err(unreadable(0))?;
         backup.rewind().await.map_err(unreadable(0))?;
         let upload: Upload = self.call(AdminRequest::BeginUpload { bytes }).await?;
-        for offset in (0..bytes).step_by(upload.chunk_bytes.max(1)) {
+        let mut size = BatchSize::up_to(upload.chunk_bytes.max(1));
+        let mut offset = 0;
+        while offset < bytes {
             let mut chunk = Vec::new();
-            let mut part = (&mut backup).take(upload.chunk_bytes as u64);
+            let mut part = (&mut backup).take(size.bytes() as u64);
             let read = part.read_to_end(&mut chunk).await;
             read.map_err(unreadable(offset))?;
             let request = AdminRequest::WriteUpload {
@@ -74,7 +78,10 @@ impl PartitionsAdmin {
                 offset,
                 chunk: chunk.into(),
             };
+            offset += size.bytes() as u64;
+            let began = self.now();
             self.call::<()>(request).await?;
+            size.record(self.now().since(began));
         }
         loop {
             let converted = self.call(AdminRequest::ConvertUpload(upload.clone()));
@@ -108,10 +115,9 @@ impl PartitionsAdmin {
         let image = &export.image;
         let inherited = self.inheritance_of(export).await?;
         let mut loader = target.loader(image, target.check_format().await?);
-        for number in 0..image.chunks {
-            let export = export.clone();
-            let chunk = self.call(AdminRequest::ReadExport { export, number });
-            loader.write(chunk.await?).await?;
+        let mut chunks = ExportReader::new(self, export);
+        while let Some(chunk) = chunks.next().await {
+            loader.write(chunk?).await?;
         }
         loader.finish().await?;
         for part in inherited.into_iter().chain([Inherited::Index(index)]) {

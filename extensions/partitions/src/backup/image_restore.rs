@@ -5,6 +5,8 @@
 //! and the restore can be aborted. From then on all data is loaded, and a repetition only opens the
 //! remaining partitions.
 
+use std::mem;
+
 use bytes::Bytes;
 use quorate_consensus_api::Payload;
 use quorate_consensus_api::internal::{Explain, Explanation};
@@ -12,12 +14,14 @@ use tokio::io::{AsyncRead, AsyncSeek};
 
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::{AdminRequest, RestoreStep};
+use crate::backup::batch_size::BatchSize;
 use crate::backup::format::Record;
 use crate::backup::restore::{
     Records, RestoreTarget, check_aborted, check_may_restore, for_each, is_restoring,
 };
 use crate::backup::{Error, Restored, Summary};
 use crate::image::{Image, ImageFormat, Tally};
+use crate::import::{BATCH_BYTES_MAX, BATCH_CHUNKS_MAX};
 use crate::mutation::mutated;
 use crate::shard::backend::Migration;
 use crate::shard::inheritance::Inherited;
@@ -135,6 +139,8 @@ impl<'a> ImageRestore<'a> {
             image,
             version,
             sent: Tally::default(),
+            batch: Vec::new(),
+            size: BatchSize::up_to(BATCH_BYTES_MAX),
         }
     }
 
@@ -209,34 +215,54 @@ pub(super) struct Loader<'a> {
     /// The version in which the chunks are sent.
     version: u32,
     sent: Tally,
+    /// The chunks that are not sent yet.
+    batch: Vec<Bytes>,
+    size: BatchSize,
 }
 
 impl Loader<'_> {
-    /// Sends the next chunk of the image.
+    /// Adds the next chunk of the image to the batch. Sends a full batch first.
     pub(super) async fn write(&mut self, chunk: Bytes) -> Result<(), crate::Error> {
-        let Self {
-            restore,
-            image,
-            version,
-            sent,
-        } = self;
-        for chunk in restore.migrate(image, chunk, *version).await? {
-            let number = sent.chunks;
-            sent.add(&chunk);
-            let image = image.migrated(*version, *sent);
-            restore
-                .send::<()>(RestoreStep::Write {
-                    image,
-                    number,
-                    chunk,
-                })
-                .await?;
+        for chunk in self
+            .restore
+            .migrate(self.image, chunk, self.version)
+            .await?
+        {
+            let bytes = self.batch.iter().map(Bytes::len).sum::<usize>() + chunk.len();
+            if bytes > self.size.bytes() || self.batch.len() == BATCH_CHUNKS_MAX {
+                self.flush().await?;
+            }
+            self.batch.push(chunk);
         }
         Ok(())
     }
 
-    /// Loads the chunks.
-    pub(super) async fn finish(self) -> Result<(), crate::Error> {
+    /// Sends the batch, unless it is empty.
+    async fn flush(&mut self) -> Result<(), crate::Error> {
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let chunks = mem::take(&mut self.batch);
+        let first = self.sent.chunks;
+        for chunk in &chunks {
+            self.sent.add(chunk);
+        }
+        let image = self.image.migrated(self.version, self.sent);
+        let admin = self.restore.admin;
+        let began = admin.now();
+        let step = RestoreStep::WriteBatch {
+            image,
+            first,
+            chunks,
+        };
+        self.restore.send::<()>(step).await?;
+        self.size.record(admin.now().since(began));
+        Ok(())
+    }
+
+    /// Sends the last batch, and loads the chunks.
+    pub(super) async fn finish(mut self) -> Result<(), crate::Error> {
+        self.flush().await?;
         let image = if self.version == self.image.version {
             self.image.clone()
         } else {
@@ -296,8 +322,11 @@ impl RestoreTarget for ImageRestore<'_> {
             };
             let mut loader = self.loader(&image, program_version);
             for _ in 0..image.chunks {
-                let Some(Record::Chunk(chunk)) = records.next().await? else {
-                    return Err(unexpected());
+                let record = records.next().await;
+                let Ok(Some(Record::Chunk(chunk))) = record else {
+                    // The restore stops at the fault, whatever the size of its batches is.
+                    loader.flush().await.map_err(Error::after_failed_step)?;
+                    return Err(record.err().unwrap_or_else(unexpected));
                 };
                 loader
                     .write(chunk)

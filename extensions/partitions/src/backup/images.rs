@@ -5,6 +5,7 @@ use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
 use crate::admin::PartitionsAdmin;
 use crate::admin::protocol::AdminRequest;
+use crate::backup::export_reader::ExportReader;
 use crate::backup::format::{Header, Record, Writer};
 use crate::backup::image_restore::ImageRestore;
 use crate::backup::restore::restore_onto;
@@ -72,7 +73,7 @@ impl PartitionsAdmin {
     /// `to` is a file, the caller must sync it.
     ///
     /// The backup handles one partition at a time, and survives leader changes and the failure of a
-    /// host. The caller holds one chunk and the idempotency keys of one partition in memory. One
+    /// host. The caller holds about 8 MiB and the idempotency keys of one partition in memory. One
     /// host at a time keeps the image of a partition: in memory, or in a temporary file for a state
     /// on disk. The backup omits the responses by which partitions recognize the retries of remote
     /// clients without idempotency keys.
@@ -194,14 +195,9 @@ impl PartitionsAdmin {
             Err(error) => return Ok(Copied::Partly(error)),
         };
         writer.append(&Record::Image(export.image.clone())).await?;
-        for number in 0..export.image.chunks {
-            match self
-                .call(AdminRequest::ReadExport {
-                    export: export.clone(),
-                    number,
-                })
-                .await
-            {
+        let mut chunks = ExportReader::new(self, export);
+        while let Some(chunk) = chunks.next().await {
+            match chunk {
                 Ok(chunk) => writer.append(&Record::Chunk(chunk)).await?,
                 Err(error) => return Ok(Copied::Partly(error)),
             }

@@ -8,6 +8,8 @@
 //! backup of a single group, which becomes the first range.
 
 mod adoption;
+mod batch_size;
+mod export_reader;
 pub(crate) mod format;
 mod image_restore;
 pub(crate) mod images;

@@ -309,6 +309,48 @@ fn restore_onto_ranges_with_same_boundaries_spreads_them() {
     assert_eq!(rows(&mut world), expected);
 }
 
+const ROUND_TRIP: Duration = Duration::from_millis(60);
+
+/// Puts `ROUND_TRIP` between all hosts.
+fn set_round_trip(world: &mut World) {
+    let hosts = world.sim.nodes();
+    for [one, other] in hosts
+        .iter()
+        .flat_map(|one| hosts.iter().map(move |other| [*one, *other]))
+    {
+        world
+            .sim
+            .set_link_delay(one, other, ROUND_TRIP / 2..=ROUND_TRIP / 2);
+    }
+}
+
+#[test]
+fn backup_and_restore_at_distance_take_few_round_trips() {
+    let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
+    (0..120).for_each(|_| world.write_all(1));
+    let expected = rows(&mut world);
+    let map = world.newest_map();
+    let placement = map.placement(world.group_of("a")).unwrap();
+    let remote = map.hosts().find(|host| !placement.has_replica_on(*host));
+    set_round_trip(&mut world);
+    let began = world.sim.now();
+    let backup = world.on(remote.unwrap().0, take).unwrap();
+    let backup_took = world.sim.now().abs_diff(began);
+
+    let mut world = empty(Raft, 2, 3, None);
+    set_round_trip(&mut world);
+    let began = world.sim.now();
+    restore(&mut world, &backup.bytes).unwrap();
+    let restore_took = world.sim.now().abs_diff(began);
+    assert_eq!(rows(&mut world), expected);
+
+    let chunks = (backup.summary.data_bytes / 8) as u32;
+    let took = format!("{chunks} chunks: {backup_took:?} and {restore_took:?}");
+    println!("{took}");
+    assert!(backup_took < ROUND_TRIP * chunks / 10, "{took}");
+    assert!(restore_took < ROUND_TRIP * chunks / 4, "{took}");
+}
+
 #[test]
 fn restore_cancelled_at_any_time_can_be_repeated() {
     let (expected, backup) = source(Raft);

@@ -181,7 +181,7 @@ async fn send_images<S: Storage>(
     for (image, chunks) in backup {
         import::begin(actor.router(), IMPORT, &image.span).await?;
         for (number, chunk) in (0..).zip(chunks).take(chunks_max) {
-            import::write(actor.router(), IMPORT, &image, number, chunk).await?;
+            import::write(actor.router(), IMPORT, &image, number, &[chunk]).await?;
         }
         if chunks_max as u64 >= image.chunks {
             import::load(actor.router(), IMPORT, &image).await?;
@@ -293,10 +293,10 @@ fn damaged_image<S: Storage>() -> Violations {
         actor.partitions.split("i").await?;
         import::begin(router, IMPORT, &image.span).await?;
         assert_refused(
-            import::write(router, IMPORT, image, 1, chunks[1].clone()).await,
+            import::write(router, IMPORT, image, 1, &chunks[1..2]).await,
             "needs chunk 0",
         );
-        import::write(router, IMPORT, image, 0, chunks[0].clone()).await?;
+        import::write(router, IMPORT, image, 0, &chunks[..1]).await?;
         assert_refused(import::load(router, IMPORT, image).await, "chunks");
         import::abort(router, IMPORT, &image.span).await?;
         // The image of another service has a valid checksum.
