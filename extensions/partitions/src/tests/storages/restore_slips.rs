@@ -43,7 +43,7 @@ fn slips<S: Storage>() -> [(&'static str, Slip<S>); 12] {
             // The timeouts grow slowly, and each attempt continues the previous attempt.
             let mut has_stopped = false;
             let attempts = (1..400).position(|step| {
-                let is_over = it.restore_within(Duration::from_millis(7) * step);
+                let is_over = it.restore_within(Duration::from_millis(4) * step);
                 let answers = it.answers(all_keys().collect());
                 has_stopped |= answers.len() < all_keys().count();
                 let is_restored = |rows: &Rows| rows.values().eq([&vec![500]]);
