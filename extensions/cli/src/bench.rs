@@ -54,7 +54,7 @@ pub(crate) struct Settings {
     /// The bound on the median and on the p99 latency, in milliseconds
     #[arg(long, value_name = "MILLISECONDS", default_value = "100", value_parser = |text: &str| within_a_day(duration::milliseconds(text)))]
     latency_bound: Duration,
-    /// The number of connections. By default a node serves 128 requests at a time on each
+    /// The number of connections. By default a node serves up to 4096 requests at a time on each
     #[arg(long, value_name = "NUMBER", default_value_t = 32, value_parser = value_parser!(u16).range(1..=1024))]
     connections: u16,
     /// Write a plot of latency against rate to this SVG file, replacing the file if it exists

@@ -53,6 +53,7 @@ mod keyed;
 mod panics;
 mod protocol;
 mod query;
+mod recent_size;
 mod server;
 
 pub use admin::AdminClient;

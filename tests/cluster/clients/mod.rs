@@ -11,6 +11,7 @@ mod exactly_once;
 mod following;
 mod listeners;
 mod overload;
+mod pipelining;
 mod served;
 #[cfg(unix)]
 mod streams;

@@ -3,7 +3,9 @@
 use std::fmt;
 
 use axum::extract::rejection::QueryRejection;
-use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
+};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use quorate::Error;
@@ -151,9 +153,18 @@ fn shortened(mut text: String) -> String {
 /// Returns a response with a body of JSON.
 pub(super) fn json_response(status: StatusCode, body: impl Into<axum::body::Body>) -> Response {
     let headers = [
-        ("content-type", "application/json"),
-        ("cache-control", "no-store"),
-        ("x-content-type-options", "nosniff"),
+        (
+            CONTENT_TYPE,
+            const { HeaderValue::from_static("application/json") },
+        ),
+        (
+            CACHE_CONTROL,
+            const { HeaderValue::from_static("no-store") },
+        ),
+        (
+            X_CONTENT_TYPE_OPTIONS,
+            const { HeaderValue::from_static("nosniff") },
+        ),
     ];
     (status, headers, body.into()).into_response()
 }

@@ -17,6 +17,8 @@ use crate::json_text::{UnknownField, check_fields};
 
 /// Maximum size in bytes of a response, or of a line of the change stream.
 const LINE_BYTES_MAX: usize = 64 << 20;
+/// The initial capacity of a line, in bytes.
+const SHORT_LINE_BYTES: usize = 128;
 
 /// Parses a body in UTF-8, or in UTF-16 with a byte order mark. `subject` is "command" or "query".
 pub(super) fn parse<T: Serialize + DeserializeOwned>(
@@ -65,7 +67,7 @@ pub(super) fn parse_with_size<T: Serialize + DeserializeOwned>(
 
 /// Returns `value` as JSON with a line break. `subject` names the value in an error.
 pub(super) fn to_line(value: &impl Serialize, subject: &str) -> Result<Bytes, GatewayError> {
-    let mut line = Line(Vec::new());
+    let mut line = Line(Vec::with_capacity(SHORT_LINE_BYTES));
     let written = caught(|| {
         serde_json::to_writer(&mut line, value)?;
         finite::check(value)

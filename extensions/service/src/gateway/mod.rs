@@ -70,6 +70,7 @@ use tokio::sync::oneshot;
 use self::access::Access;
 pub use self::error::GatewayError;
 pub use self::idempotency::idempotency_key;
+pub(crate) use self::routes::Routes;
 use self::server::Server;
 use crate::Servable;
 use crate::supervisor::{CheckGuard, Supervisor};
@@ -122,7 +123,7 @@ impl Gateway {
     pub(crate) fn open(
         listener: TcpListener,
         node: &dyn Supervisor,
-        built_in: &dyn Fn(&ClientListenerConfig, ResponseBudget) -> Router,
+        built_in: &dyn Fn(&ClientListenerConfig, ResponseBudget) -> Routes,
         access: ClientAccess,
         limits: &ClientListenerConfig,
         routes: Router,
@@ -182,7 +183,10 @@ pub(crate) fn routes_of_node<S: Servable>(
     node: &Node<S>,
     limits: &ClientListenerConfig,
     responses: ResponseBudget,
-) -> Router {
-    requests::routes(requests::OnNode::new(node.clone()), responses)
-        .merge(changes::routes(node.clone(), limits))
+) -> Routes {
+    let target = requests::OnNode::new(node.clone());
+    Routes {
+        requests: Some(requests::handler(target, responses)),
+        router: changes::routes(node.clone(), limits),
+    }
 }

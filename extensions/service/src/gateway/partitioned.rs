@@ -20,7 +20,7 @@ use super::json;
 use super::requests::{
     self, Applied, DO_NOT_REPEAT, Failed, KEY_WAS_USED, REPEAT_WITH_KEY, Target, answer_line,
 };
-use super::routes::{CHANGES, COMMANDS, QUERIES};
+use super::routes::{CHANGES, COMMANDS, QUERIES, Routes};
 use crate::json_text::with_fingerprints;
 use crate::read_level;
 use crate::servable::Servable;
@@ -29,22 +29,28 @@ use crate::servable::Servable;
 pub(crate) fn routes<S: Servable + Partition>(
     partitions: &Partitions<S>,
     responses: ResponseBudget,
-) -> Router {
+) -> Routes {
     let changes = absent(
         "partitions have no change stream",
         "deliver the events through the outbox",
     );
-    requests::routes(partitions.clone(), responses).route(CHANGES, changes)
+    Routes {
+        requests: Some(requests::handler(partitions.clone(), responses)),
+        router: Router::new().route(CHANGES, changes),
+    }
 }
 
 /// Returns the gateway's routes for a table, which only explain their absence.
-pub(crate) fn routes_of_table() -> Router {
+pub(crate) fn routes_of_table() -> Routes {
     let absent = absent(
         "a table has transactions in place of commands, queries and a change stream",
         "use the service's own routes",
     );
     let paths = [COMMANDS, QUERIES, CHANGES].into_iter();
-    paths.fold(Router::new(), |all, path| all.route(path, absent.clone()))
+    Routes {
+        requests: None,
+        router: paths.fold(Router::new(), |all, path| all.route(path, absent.clone())),
+    }
 }
 
 fn absent(cause: &'static str, remedy: &'static str) -> MethodRouter {

@@ -1,13 +1,11 @@
 //! The routes for commands and for queries.
 
-use std::sync::Arc;
-
-use axum::Router;
-use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::extract::Query;
+use axum::http::request::Parts;
+use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::post;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use quorate::internal::{
     INTERNAL_COMMAND, NodeInternals, UpgradeInternals, caught, is_internal_command,
 };
@@ -19,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::{GatewayError, json_response};
 use super::idempotency::idempotency_key;
-use super::routes::{COMMANDS, QUERIES};
+use super::routes::{Handled, RequestHandler};
 use super::{json, response};
 use crate::json_text::with_fingerprints;
 use crate::{Servable, read_level};
@@ -160,22 +158,24 @@ struct Answered<A> {
     answer: A,
 }
 
-pub(super) fn routes<T: Target>(target: T, responses: ResponseBudget) -> Router {
-    let requests = Requests { target, responses };
-    Router::new()
-        .route(COMMANDS, post(command::<T>))
-        .route(QUERIES, post(query::<T>))
-        .with_state(Arc::new(requests))
+/// Returns the handler of both routes.
+pub(super) fn handler<T: Target>(target: T, responses: ResponseBudget) -> Box<dyn RequestHandler> {
+    Box::new(Requests { target, responses })
 }
 
-async fn command<T: Target>(
-    State(requests): State<Arc<Requests<T>>>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Response, GatewayError> {
-    let Query(CommandParameters {}) = Query::try_from_uri(&uri)?;
-    let key = idempotency_key(&headers)?;
+impl<T: Target> RequestHandler for Requests<T> {
+    fn command<'a>(&'a self, head: &'a Parts, body: Bytes) -> BoxFuture<'a, Handled> {
+        Box::pin(command(self, head, body))
+    }
+
+    fn query<'a>(&'a self, head: &'a Parts, body: Bytes) -> BoxFuture<'a, Handled> {
+        Box::pin(query(self, &head.uri, body))
+    }
+}
+
+async fn command<T: Target>(requests: &Requests<T>, head: &Parts, body: Bytes) -> Handled {
+    let Query(CommandParameters {}) = Query::try_from_uri(&head.uri)?;
+    let key = idempotency_key(&head.headers)?;
     let command = CommandOf::<T>::from_serde(json::parse(&body, "command")?);
     if is_internal_command::<T::State>(&command) {
         return Err(GatewayError::new(
@@ -271,12 +271,8 @@ pub(super) fn command_failure(error: KeyedError, has_key: bool) -> Result<Respon
     }
 }
 
-async fn query<T: Target>(
-    State(requests): State<Arc<Requests<T>>>,
-    uri: Uri,
-    body: Bytes,
-) -> Result<Response, GatewayError> {
-    let Query(QueryParameters { level }) = Query::try_from_uri(&uri)?;
+async fn query<T: Target>(requests: &Requests<T>, uri: &Uri, body: Bytes) -> Handled {
+    let Query(QueryParameters { level }) = Query::try_from_uri(uri)?;
     let level = level.map_or(Ok(ReadLevel::Linearizable), |level| parse_level(&level))?;
     let query = match json::parse_with_size(&body, "query") {
         // The query `()` needs no body.

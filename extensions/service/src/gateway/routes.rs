@@ -1,14 +1,18 @@
-//! Combines the routes of the gateway with the service's own routes.
+//! [`Routes`]: the routes of the gateway, combined with the service's own routes.
 
 use std::io;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, RawPathParams, Request};
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::header::ALLOW;
+use axum::http::request::Parts;
+use axum::http::{Extensions, Method, StatusCode, Uri};
 use axum::middleware::{Next, from_fn, map_response};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use quorate::client::Permission;
 use quorate_net::internal::ResponseBudget;
 
@@ -18,6 +22,49 @@ use super::{http_port, response};
 pub(super) const COMMANDS: &str = "/v1/commands";
 pub(super) const QUERIES: &str = "/v1/queries";
 pub(super) const CHANGES: &str = "/v1/changes";
+
+/// The response to a command or a query.
+pub(super) type Handled = Result<Response, GatewayError>;
+
+/// Executes the commands and the queries of a service.
+pub(super) trait RequestHandler: Send + Sync {
+    fn command<'a>(&'a self, head: &'a Parts, body: Bytes) -> BoxFuture<'a, Handled>;
+
+    fn query<'a>(&'a self, head: &'a Parts, body: Bytes) -> BoxFuture<'a, Handled>;
+}
+
+/// The routes of a gateway.
+pub(crate) struct Routes {
+    /// The handler of [`COMMANDS`] and [`QUERIES`], which a table lacks. It is not in `router`,
+    /// which clones and boxes its layers for each request.
+    pub(super) requests: Option<Box<dyn RequestHandler>>,
+    /// The routes of all other paths.
+    pub(super) router: Router,
+}
+
+impl Routes {
+    /// Passes a request to its route. `extend` adds the extensions that `router` needs.
+    pub(super) async fn call(
+        &self,
+        mut head: Parts,
+        body: Bytes,
+        extend: impl FnOnce(&mut Extensions),
+    ) -> Response {
+        let handled = match (&self.requests, head.uri.path()) {
+            (Some(_), COMMANDS | QUERIES) if head.method != Method::POST => {
+                return ([(ALLOW, "POST")], wrong_method(&head.method)).into_response();
+            }
+            (Some(requests), COMMANDS) => requests.command(&head, body),
+            (Some(requests), QUERIES) => requests.query(&head, body),
+            _ => {
+                extend(&mut head.extensions);
+                let request = Request::from_parts(head, body.into());
+                return Box::pin(http_port::call(self.router.clone(), request)).await;
+            }
+        };
+        handled.await.into_response()
+    }
+}
 
 /// Marks the response of one of the service's own routes, as opposed to that of its fallback.
 #[derive(Clone)]
@@ -35,10 +82,10 @@ pub(super) fn required_permission(request: &Request) -> Permission {
 /// Returns the routes `built_in`, which pass all other paths to `own`. `Router::merge` would panic
 /// if a path were in both.
 pub(super) fn combine(
-    built_in: Router,
+    built_in: Routes,
     mut own: Router,
     responses: ResponseBudget,
-) -> io::Result<Router> {
+) -> io::Result<Routes> {
     if own.has_routes() {
         let mut paths = [COMMANDS, QUERIES, CHANGES].into_iter();
         if let Some(path) = paths.find(|path| has_path(&own, path)) {
@@ -52,12 +99,13 @@ pub(super) fn combine(
             response
         }));
     }
-    let routes = built_in
-        .method_not_allowed_fallback(wrong_method)
+    let router = built_in
+        .router
+        .method_not_allowed_fallback(async |method: Method| wrong_method(&method))
         .fallback(move |request| call_own(own, request, responses))
         // The gateway has limited the body already. A route may set a lower limit.
         .layer(DefaultBodyLimit::disable());
-    Ok(routes)
+    Ok(Routes { router, ..built_in })
 }
 
 /// Returns whether `routes` has exactly `path`. A pattern such as `/{bucket}/{key}` does not count.
@@ -105,7 +153,7 @@ async fn call_own(own: Router, request: Request, responses: ResponseBudget) -> R
     }
 }
 
-async fn wrong_method(method: Method) -> GatewayError {
+fn wrong_method(method: &Method) -> GatewayError {
     let cause = format!("this path does not take the method {method}");
     GatewayError::new(StatusCode::METHOD_NOT_ALLOWED, "wrong_method", cause)
         .with_remedy("use the method in the header Allow")

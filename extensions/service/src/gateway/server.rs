@@ -6,11 +6,11 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request};
-use axum::http::StatusCode;
+use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
@@ -21,7 +21,7 @@ use quorate::internal::caught;
 use quorate_net::ByteStream;
 use quorate_net::http::{Closing, HttpLimits, serve_connection, serve_port};
 use quorate_net::internal::{
-    AcceptLoop, Admission, ConnectionLimit, Grant, RequestBudget, RequestPermit, Revocation,
+    AcceptLoop, Admission, ConnectionLimit, RequestBudget, RequestPermit, Revocation,
     SMALL_BYTES_MAX,
 };
 use tokio::net::TcpListener;
@@ -35,7 +35,7 @@ use super::error::GatewayError;
 use super::http_port;
 use super::idempotency::idempotency_key;
 use super::response::guard_body;
-use super::routes::{COMMANDS, required_permission};
+use super::routes::{COMMANDS, Routes, required_permission};
 use super::upload::{Upload, UploadLimits};
 
 /// Lower bound of the limit on connections without an authorized request.
@@ -43,7 +43,7 @@ pub(super) const PENDING_CONNECTIONS_MIN: usize = 64;
 
 /// The state that all connections of a gateway share.
 pub(super) struct Server {
-    routes: Router,
+    routes: Routes,
     access: Access,
     uploads: UploadLimits,
     limits: HttpLimits,
@@ -64,9 +64,18 @@ struct Connection {
     closing: Closing,
 }
 
+/// A request that is authorized, and whose body has arrived.
+struct Prepared {
+    body: Bytes,
+    permission: Permission,
+    /// The removal of the request's secret.
+    revocation: Revocation,
+    _reserved: RequestPermit,
+}
+
 impl Server {
     pub(super) fn new(
-        routes: Router,
+        routes: Routes,
         access: Access,
         limits: &ClientListenerConfig,
         command_bytes_max: usize,
@@ -143,18 +152,27 @@ impl Server {
             .run(serve_connection(socket, limits, closing, respond))
             .await;
     }
+}
 
+impl Connection {
     /// Passes a request to its route, and converts a timeout, a panic or the removal of the
     /// request's secret to an error.
-    async fn route(&self, request: Request, may_write: bool, grant: Grant) -> Response {
+    async fn route(&self, request: Request, prepared: Prepared, may_write: bool) -> Response {
+        let Prepared {
+            body,
+            permission,
+            mut revocation,
+            _reserved,
+        } = prepared;
+        let (head, _) = request.into_parts();
         // A command may wait for the node's budget, for a version and for its commit. The node's
         // own error is more exact, so it must come first.
-        let route_timeout = 3 * self.request_timeout;
+        let route_timeout = 3 * self.server.request_timeout;
         // A route of the service may ignore the key.
-        let has_key = request.uri().path() == COMMANDS
-            && idempotency_key(request.headers()).is_ok_and(|key| key.is_some());
-        let mut routed = pin!(http_port::call(self.routes.clone(), request));
-        let mut revocation = Revocation::of(grant);
+        let has_key = head.uri.path() == COMMANDS
+            && idempotency_key(&head.headers).is_ok_and(|key| key.is_some());
+        let extend = |extensions: &mut Extensions| self.extend(extensions, permission);
+        let mut routed = pin!(self.server.routes.call(head, body, extend));
         let mut is_revoked = false;
         let routed = poll_fn(|cx| {
             is_revoked = revocation.check(cx).is_err();
@@ -187,17 +205,14 @@ impl Server {
         }
         response
     }
-}
 
-impl Connection {
     async fn respond(self: Arc<Self>, mut request: Request) -> Response {
         let server = &self.server;
         let required = required_permission(&request);
         let mut upload = Upload::take(&mut request, &server.uploads);
         let response = match self.prepare(&mut request, &mut upload, required).await {
-            Ok((_reserved, grant)) => {
-                server
-                    .route(request, required > Permission::Read, grant)
+            Ok(prepared) => {
+                self.route(request, prepared, required > Permission::Read)
                     .await
             }
             Err(refusal) => {
@@ -211,22 +226,35 @@ impl Connection {
         response
     }
 
-    /// Authorizes a request, and completes it with its body and its extensions. Returns its share
-    /// of the budget, and the grant of its secret.
+    /// Authorizes a request, and receives its body. The request is not `Sync`, so this function
+    /// borrows it mutably.
     async fn prepare(
         &self,
         request: &mut Request,
         upload: &mut Upload<'_>,
         required: Permission,
-    ) -> Result<(RequestPermit, Grant), GatewayError> {
+    ) -> Result<Prepared, GatewayError> {
         let access = &self.server.access;
-        access.authorize(self.caller, request, required)?;
+        let (mut permission, grant) = access.authorize(self.caller, request, required)?;
         self.admit()?;
         let (body, reserved) = upload.receive().await?;
-        // A reload may have removed the secret during the upload.
-        let (permission, grant) = access.authorize(self.caller, request, required)?;
-        *request.body_mut() = body.into();
-        let extensions = request.extensions_mut();
+        let mut revocation = Revocation::of(grant);
+        // A reload may have removed the secret during the upload, or changed its permission.
+        if poll_fn(|cx| Poll::Ready(revocation.check(cx).is_err())).await {
+            let (current, grant) = access.authorize(self.caller, request, required)?;
+            permission = current;
+            revocation = Revocation::of(grant);
+        }
+        Ok(Prepared {
+            body,
+            permission,
+            revocation,
+            _reserved: reserved,
+        })
+    }
+
+    /// Sets the extensions of a request with `permission`.
+    fn extend(&self, extensions: &mut Extensions, permission: Permission) {
         // An upgraded connection would no longer count against any limit.
         extensions.remove::<OnUpgrade>();
         extensions.insert(permission);
@@ -234,7 +262,6 @@ impl Connection {
         if let Some(address) = self.caller.address {
             extensions.insert(ConnectInfo(address));
         }
-        Ok((reserved, grant))
     }
 
     /// Counts the connection against `connections_max`, and exempts it from eviction.

@@ -75,12 +75,15 @@ fn ignored_path<T: DeserializeOwned>(text: &str) -> Option<String> {
 
 /// Returns the first fields of `text` that the JSON of `value` lacks, with each name once.
 fn missing_fields(text: &str, value: &impl Serialize) -> Vec<Field> {
-    let hasher = RandomState::new();
     // Defaults can make the output much larger than the input. The fields beyond the buffer count
     // as missing, which causes no refusal by itself.
     let mut output = Cursor::new(vec![0; 2 * text.len() + 1024].into_boxed_slice());
     let _ = serde_json::to_writer(&mut output, value);
     let written = &output.get_ref()[..output.position() as usize];
+    if written == text.trim_ascii().as_bytes() {
+        return Vec::new();
+    }
+    let hasher = RandomState::new();
     let written = written.utf8_chunks().next().map_or("", |it| it.valid());
     let mut kept: Vec<_> = fields(written, &hasher).map(|field| field.path).collect();
     kept.sort_unstable();

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use axum::Router;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use quorate::config::ClientListenerConfig;
 use quorate::disk::{DiskError, OnDisk};
@@ -124,7 +123,7 @@ impl Service<Tablet, NoFlags, Table> {
 trait Requests: Handle {
     const SHAPE: Shape;
 
-    fn routes(&self, responses: ResponseBudget) -> Router;
+    fn routes(&self, responses: ResponseBudget) -> gateway::Routes;
 
     fn run(program: &str, root: Command, name: &str, matches: &ArgMatches) -> ExitCode;
 }
@@ -132,7 +131,7 @@ trait Requests: Handle {
 impl<S: Servable + Partition> Requests for Partitions<S> {
     const SHAPE: Shape = Shape::Partitions;
 
-    fn routes(&self, responses: ResponseBudget) -> Router {
+    fn routes(&self, responses: ResponseBudget) -> gateway::Routes {
         gateway::partitioned::routes(self, responses)
     }
 
@@ -144,7 +143,7 @@ impl<S: Servable + Partition> Requests for Partitions<S> {
 impl Requests for Table {
     const SHAPE: Shape = Shape::Table;
 
-    fn routes(&self, _: ResponseBudget) -> Router {
+    fn routes(&self, _: ResponseBudget) -> gateway::Routes {
         gateway::partitioned::routes_of_table()
     }
 
@@ -180,7 +179,12 @@ impl<O: Open, N: Requests<State = O::State>> Topology<N> for Hosts<O> {
         }))
     }
 
-    fn routes(&self, node: &N, _: &ClientListenerConfig, responses: ResponseBudget) -> Router {
+    fn routes(
+        &self,
+        node: &N,
+        _: &ClientListenerConfig,
+        responses: ResponseBudget,
+    ) -> gateway::Routes {
         node.routes(responses)
     }
 

@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-use axum::Router;
 use clap::{ArgMatches, Command};
 use futures::future::BoxFuture;
 use quorate::Node;
@@ -38,7 +37,12 @@ pub(super) trait Topology<N> {
     fn start(&self, matches: &ArgMatches) -> Result<Box<dyn Start<N>>, Explanation>;
 
     /// Returns the built-in routes of the gateway.
-    fn routes(&self, node: &N, limits: &ClientListenerConfig, responses: ResponseBudget) -> Router;
+    fn routes(
+        &self,
+        node: &N,
+        limits: &ClientListenerConfig,
+        responses: ResponseBudget,
+    ) -> gateway::Routes;
 
     /// Returns the work that prepares the cluster for the requests of a gateway.
     fn prepare_gateway(&self, _node: &N) -> BoxFuture<'static, ()> {
@@ -74,7 +78,7 @@ impl<S: Servable> Topology<Node<S>> for StateSource<State<S>> {
         node: &Node<S>,
         limits: &ClientListenerConfig,
         responses: ResponseBudget,
-    ) -> Router {
+    ) -> gateway::Routes {
         gateway::routes_of_node(node, limits, responses)
     }
 

@@ -29,8 +29,8 @@ use crate::turn_protocol::{
     AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse,
 };
 
-/// Maximum number of a table's transactions that wait on hosts. A connection has 128 requests in
-/// progress by default, and the transactions that hold turns need some of them.
+/// Maximum number of a table's transactions that wait on hosts. A busy listener may serve only 128
+/// requests of a connection, and the transactions that hold turns need some of them.
 const WAITING_MAX: usize = 64;
 /// Maximum number of keys that a table remembers as having a queue.
 const KEYS_MAX: usize = 1024;

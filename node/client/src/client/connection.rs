@@ -1,7 +1,7 @@
 //! [`Connection`]: multiplexes concurrent requests over a single socket.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -10,14 +10,16 @@ use quorate_consensus_api::Error;
 use quorate_lock::lock;
 use quorate_net::internal::Grant;
 use quorate_net::{ByteStream, Reader, Socket, Writer};
+use tokio::io::BufReader;
 use tokio::sync::{Notify, OnceCell, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use crate::protocol::admin_call::AdminCall;
 use crate::protocol::cancellation;
+use crate::protocol::joined_frames::JoinedFrames;
 use crate::protocol::message::Reply;
 use crate::protocol::schema::ClientSchema;
-use crate::protocol::stream::{read_frame, write_flushed};
+use crate::protocol::stream::{BUFFER_BYTES, read_frame, write_flushed};
 use crate::protocol::wire::{self, Call, OVERHEAD_BYTES, RESPONSE_BYTES_MAX, ReplyFrame};
 
 /// Maximum number of requests queued for writing; further callers wait.
@@ -34,8 +36,10 @@ struct InFlight {
     replies: Mutex<Option<BTreeMap<u64, oneshot::Sender<ReplyFrame>>>>,
     /// Arrival time of the last reply.
     last_reply_at: Mutex<Instant>,
-    /// The queue of the writer task, for cancellations.
-    frames: mpsc::Sender<Bytes>,
+    /// Number of callers, including those that have a reply and have not run since.
+    callers: AtomicUsize,
+    /// The queue of the writer task.
+    frames: mpsc::Sender<(Bytes, ())>,
 }
 
 /// A connection counts as dead if a request is abandoned after at least this duration, and no reply
@@ -49,7 +53,6 @@ pub(crate) struct Connection {
     address: String,
     /// The last request number that was allocated.
     last_number: AtomicU64,
-    frames: mpsc::Sender<Bytes>,
     in_flight: Arc<InFlight>,
     /// The member's response to the request for its schema.
     member_schema: OnceCell<Bytes>,
@@ -71,9 +74,10 @@ impl Connection {
         let in_flight = Arc::new(InFlight {
             replies,
             last_reply_at: Mutex::new(Instant::now()),
-            frames: frames.clone(),
+            callers: AtomicUsize::new(0),
+            frames,
         });
-        let writing = tokio::spawn(write(writer, queue));
+        let writing = tokio::spawn(write(writer, JoinedFrames::new(queue), in_flight.clone()));
         let reading = read(reader, in_flight.clone());
         let writer_task = writing.abort_handle();
         let reading = tokio::spawn(async move {
@@ -87,7 +91,6 @@ impl Connection {
         Self {
             address,
             last_number: AtomicU64::new(0),
-            frames,
             in_flight,
             member_schema: OnceCell::new(),
             checked: Mutex::new(None),
@@ -96,7 +99,7 @@ impl Connection {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.frames.is_closed() || lock(&self.in_flight.replies).is_none()
+        self.in_flight.frames.is_closed() || lock(&self.in_flight.replies).is_none()
     }
 
     /// Checks the types of a client against those of the member. Only the first check of a
@@ -146,12 +149,15 @@ impl Connection {
         let Some(mut guard) = InFlightGuard::begin(&self.in_flight, number, sender) else {
             return Err(Error::unreachable(&self.address, "the connection broke"));
         };
-        self.frames
-            .send(wire::encode_call(number, call))
+        self.in_flight
+            .frames
+            .send((wire::encode_call(number, call), ()))
             .await
             .map_err(|_| lost.clone())?;
         guard.is_cancellable = call.is_cancellable();
-        receiver.await.map_err(|_| lost)
+        let reply = receiver.await.map_err(|_| lost);
+        guard.is_registered = false;
+        reply
     }
 }
 
@@ -179,6 +185,8 @@ struct InFlightGuard<'a> {
     begun: Instant,
     /// Whether the request was sent, and may be a read.
     is_cancellable: bool,
+    /// False once the reader has removed the entry.
+    is_registered: bool,
 }
 
 impl<'a> InFlightGuard<'a> {
@@ -189,17 +197,23 @@ impl<'a> InFlightGuard<'a> {
         response: oneshot::Sender<ReplyFrame>,
     ) -> Option<Self> {
         lock(&in_flight.replies).as_mut()?.insert(number, response);
+        in_flight.callers.fetch_add(1, Ordering::Relaxed);
         Some(Self {
             in_flight,
             number,
             begun: Instant::now(),
             is_cancellable: false,
+            is_registered: true,
         })
     }
 }
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
+        self.in_flight.callers.fetch_sub(1, Ordering::Relaxed);
+        if !self.is_registered {
+            return;
+        }
         let mut replies = lock(&self.in_flight.replies);
         let is_abandoned = replies
             .as_mut()
@@ -211,7 +225,7 @@ impl Drop for InFlightGuard<'_> {
             let _ = self
                 .in_flight
                 .frames
-                .try_send(cancellation::encode(self.number));
+                .try_send((cancellation::encode(self.number), ()));
         }
         if is_abandoned && is_silent {
             *replies = None;
@@ -219,16 +233,19 @@ impl Drop for InFlightGuard<'_> {
     }
 }
 
-async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
-    while let Some(frame) = queue.recv().await {
-        if write_flushed(&mut writer, &frame).await.is_err() {
+/// Writes the queued frames until a write fails.
+async fn write(mut writer: Writer, mut frames: JoinedFrames<()>, in_flight: Arc<InFlight>) {
+    let has_other_callers = || in_flight.callers.load(Ordering::Relaxed) > 1;
+    while let Some(bytes) = frames.next(&mut Vec::new(), has_other_callers).await {
+        if write_flushed(&mut writer, &bytes).await.is_err() {
             break;
         }
     }
 }
 
 /// Dispatches replies until the connection ends, and then fails all requests in flight.
-async fn read(mut reader: Reader, in_flight: Arc<InFlight>) {
+async fn read(reader: Reader, in_flight: Arc<InFlight>) {
+    let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
     while let Ok(contents) = read_frame(&mut reader, RESPONSE_BYTES_MAX + OVERHEAD_BYTES).await {
         let Ok(reply) = wire::decode_reply(contents) else {
             break;

@@ -31,10 +31,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_consensus_api::internal::{RESPONSE_UNAVAILABLE, RESPONSE_UNDECODABLE};
-use quorate_consensus_api::{Error, GroupId, Index, NodeId, Payload, Queryable, SessionOp};
+use quorate_consensus_api::{
+    Error, GroupId, Index, NodeId, Payload, Queryable, SessionId, SessionOp, Time,
+};
 use quorate_lock::lock;
 use quorate_node::{ReadLevel, SessionAnswer};
-use tokio::sync::{Mutex, MutexGuard, RwLock};
+use tokio::sync::{MutexGuard, RwLock};
 use tokio::time::timeout;
 
 use crate::client::attempts::{Attempts, NO_RESPONSE, SessionFailure};
@@ -45,15 +47,17 @@ use crate::client::following::{Following, address_error};
 use crate::client::hedge::{Winner, hedged};
 use crate::client::members::{MemberEndpoint, Members, keyed};
 use crate::client::remote::Remote;
-use crate::client::session::{SequenceGuard, Session};
+use crate::client::session::{COUNTED_BYTES_MAX, SequenceGuard, Session, Sessions};
 use crate::protocol::message::{Reply, Request, encode};
 use crate::protocol::schema::ClientSchema;
+use crate::recent_size::RecentSize;
 
 /// The error of an attempt without a reply.
 const UNANSWERED: Error = Error::outcome_unknown(NO_RESPONSE);
 
-/// A client of a cluster that replicates `S`. Cheap to clone; clones share one session and can be
-/// used concurrently.
+/// A client of a cluster that replicates `S`. Cheap to clone; clones share their sessions and can
+/// be used concurrently. Up to 4,096 small commands are in flight, or 512 large commands, and further
+/// commands wait. The client opens a session for each 1,024 commands in flight.
 ///
 /// The client gives each command a sequence number and tries the members in order, starting with
 /// the last known leader. The replicas apply each sequence number once. A command that returns a
@@ -98,7 +102,8 @@ struct Shared {
     /// Orders the commands. A command with an idempotency key holds this fair lock alone, and the
     /// other commands share it.
     order: RwLock<()>,
-    session: Mutex<Option<Arc<Session>>>,
+    sessions: Sessions,
+    response_size: RecentSize,
     session_failure: Arc<SessionFailure>,
 }
 
@@ -249,8 +254,8 @@ impl<S: Queryable> Client<S> {
         self.shared.members.why_no_leader()
     }
 
-    /// Closes the session, if there is a session. The replicas then drop its cached responses at
-    /// once instead of after the session timeout. No command may be in flight.
+    /// Closes the open sessions. The replicas then drop their cached responses at once instead of
+    /// after the session timeout. No command may be in flight.
     ///
     /// # Errors
     /// [`Error`] when no member accepted the request; the session then expires.
@@ -273,14 +278,17 @@ impl Shared {
     fn close_boxed(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async {
             let mut attempts = self.attempts();
-            let session = self.current_session(&attempts).await?.take();
-            let Some(session) = session else {
-                return Ok(());
-            };
-            let op = SessionOp::Close {
-                session: session.id,
-            };
-            self.session_request(op, &mut attempts).await.map(drop)
+            for session in self.sessions.all() {
+                let changing = lock_session(session, &attempts).await?;
+                let Some(id) = session.id() else {
+                    continue;
+                };
+                session.discard(id);
+                drop(changing);
+                let op = SessionOp::Close { session: id };
+                self.session_request(op, &mut attempts).await?;
+            }
+            Ok(())
         })
     }
 }
@@ -296,7 +304,8 @@ impl Shared {
             reads: AtomicUsize::new(0),
             written: AtomicU64::new(0),
             order: RwLock::new(()),
-            session: Mutex::new(None),
+            sessions: Sessions::new(),
+            response_size: RecentSize::new(COUNTED_BYTES_MAX),
             session_failure: Arc::default(),
         }
     }
@@ -349,26 +358,31 @@ impl Shared {
     async fn execute(&self, command: Bytes) -> Result<(Index, Bytes), Error> {
         let mut attempts = self.attempts();
         let _turn = attempts.wait_for_turn(self.order.read()).await?;
+        let bytes = command.len() + self.response_size.bytes();
+        let number = timeout(attempts.time_left(), self.sessions.next_sequence(bytes))
+            .await
+            .map_err(|_| attempts.timeout_error())?;
+        let session = number.session();
         loop {
-            let session = self.session(&mut attempts).await?;
-            let number = timeout(attempts.time_left(), session.next_sequence())
-                .await
-                .map_err(|_| attempts.timeout_error())?;
+            let id = match session.id() {
+                Some(id) => id,
+                None => Box::pin(self.open(session, &mut attempts)).await?,
+            };
             match self
-                .send_command(&session, &number, &command, &mut attempts)
+                .send_command(id, &number, &command, &mut attempts)
                 .await
             {
-                // The command was not applied, so it can be sent in a new session.
-                Err(Error::SessionExpired { .. }) if !attempts.may_have_happened() => {
-                    self.discard_session(&session, &attempts).await?;
-                }
                 Err(Error::SessionExpired { .. }) => {
-                    // If the deadline passes first, the next command finds the expired session and
-                    // discards it.
-                    let _ = self.discard_session(&session, &attempts).await;
-                    return Err(Error::outcome_unknown(SESSION_GONE));
+                    session.discard(id);
+                    // Only a command that was not applied can be sent in a new session.
+                    if attempts.may_have_happened() {
+                        return Err(Error::outcome_unknown(SESSION_GONE));
+                    }
                 }
-                Ok((index, SessionAnswer::Answered(response))) => return Ok((index, response)),
+                Ok((index, SessionAnswer::Answered(response))) => {
+                    self.response_size.record(response.len());
+                    return Ok((index, response));
+                }
                 Ok(_) => {
                     return Err(RESPONSE_UNAVAILABLE);
                 }
@@ -381,16 +395,16 @@ impl Shared {
     /// fails.
     async fn send_command(
         &self,
-        session: &Session,
+        session: SessionId,
         number: &SequenceGuard<'_>,
         command: &Bytes,
         attempts: &mut Attempts,
     ) -> Result<(Index, SessionAnswer), Error> {
         loop {
             let op = SessionOp::Command {
-                session: session.id,
+                session,
                 sequence: number.sequence,
-                acknowledged: session.acknowledged(),
+                acknowledged: number.acknowledged(),
             };
             let request = Request::Session {
                 op,
@@ -406,11 +420,11 @@ impl Shared {
         }
     }
 
-    /// Returns the current session, opening a session if needed.
-    async fn session(&self, attempts: &mut Attempts) -> Result<Arc<Session>, Error> {
-        let mut current = self.current_session(attempts).await?;
-        if let Some(session) = &*current {
-            return Ok(session.clone());
+    /// Opens `session`, unless another command does so first.
+    async fn open(&self, session: &Session, attempts: &mut Attempts) -> Result<SessionId, Error> {
+        let _changing = lock_session(session, attempts).await?;
+        if let Some(id) = session.id() {
+            return Ok(id);
         }
         // A session may expire before its first command arrives. Each new session must outlast all
         // earlier attempts, or that could repeat forever.
@@ -425,34 +439,8 @@ impl Shared {
                 break id;
             }
         };
-        Ok(current.insert(Arc::new(Session::new(id))).clone())
-    }
-
-    /// Discards `session` if it is still current, so that the next command opens a new session.
-    async fn discard_session(
-        &self,
-        session: &Arc<Session>,
-        attempts: &Attempts,
-    ) -> Result<(), Error> {
-        let mut current = self.current_session(attempts).await?;
-        if current
-            .as_ref()
-            .is_some_and(|current| Arc::ptr_eq(current, session))
-        {
-            *current = None;
-        }
-        Ok(())
-    }
-
-    /// Locks the session slot. Another command may hold the lock until its own deadline while it
-    /// opens a session.
-    async fn current_session(
-        &self,
-        attempts: &Attempts,
-    ) -> Result<MutexGuard<'_, Option<Arc<Session>>>, Error> {
-        timeout(attempts.time_left(), self.session.lock())
-            .await
-            .map_err(|_| attempts.timeout_error())
+        session.set_id(id);
+        Ok(id)
     }
 
     /// Opens or closes a session. Both are safe to retry, so their outcome is never uncertain.
@@ -530,17 +518,37 @@ impl Shared {
         let limit = left.min(self.config.attempt_timeout);
         let delay = self.config.attempt_timeout / 2;
         let began = self.members.now();
-        let mut first = pin!(self.ask(&member, &request, limit));
+        let mut asked = member.1.ask_checked(request.clone(), &self.schema);
         if limit <= delay || !hedge::is_allowed(&request) {
-            return first.await;
+            return self.wait_for(asked, &member, &request, began, limit).await;
         }
-        if let Ok(reply) = timeout(delay, &mut first).await {
-            return reply;
+        if let Ok(reply) = timeout(delay, &mut asked).await {
+            return self.record_reply(reply, &member, &request, began);
         }
+        let limit = limit.saturating_sub(self.members.now().since(began));
+        Box::pin(self.hedge(asked, &member, position, &request, began, limit)).await
+    }
+
+    /// Continues the slow attempt `asked` at `member` for at most `limit`, and also sends `request`
+    /// to the member after `position`.
+    async fn hedge(
+        &self,
+        asked: BoxFuture<'_, Result<Reply, Error>>,
+        member: &MemberEndpoint,
+        position: usize,
+        request: &Request,
+        began: Time,
+        limit: Duration,
+    ) -> Result<Reply, Error> {
+        let first = pin!(self.wait_for(asked, member, request, began, limit));
         let Some(next) = self.members.alternative_to(position) else {
             return first.await;
         };
-        let second = Box::pin(self.ask(&next, &request, limit.saturating_sub(delay)));
+        let second = async {
+            let asked = next.1.ask_checked(request.clone(), &self.schema);
+            self.wait_for(asked, &next, request, self.members.now(), limit)
+                .await
+        };
         match hedged(first, second).await? {
             Winner::First(reply) => Ok(reply),
             Winner::Second(reply) => {
@@ -553,24 +561,44 @@ impl Shared {
         }
     }
 
-    /// Sends `request` to `member`, and waits for its reply for at most `limit`.
-    async fn ask(
+    /// Waits for at most `limit` for `asked`, which is the reply of `member` to `request`.
+    async fn wait_for(
         &self,
+        asked: BoxFuture<'_, Result<Reply, Error>>,
         member: &MemberEndpoint,
         request: &Request,
+        began: Time,
         limit: Duration,
     ) -> Result<Reply, Error> {
-        let (id, endpoint) = member;
-        let began = self.members.now();
-        let result = timeout(limit, endpoint.ask_checked(request.clone(), &self.schema)).await;
-        let reply = result.unwrap_or(Err(UNANSWERED));
+        let reply = timeout(limit, asked).await.unwrap_or(Err(UNANSWERED));
+        self.record_reply(reply, member, request, began)
+    }
+
+    /// Records the end of an attempt, which affects the choice of members. Returns `reply`.
+    fn record_reply(
+        &self,
+        reply: Result<Reply, Error>,
+        member: &MemberEndpoint,
+        request: &Request,
+        began: Time,
+    ) -> Result<Reply, Error> {
         self.members
-            .record_attempt(*id, began, reply.as_ref().err());
+            .record_attempt(member.0, began, reply.as_ref().err());
         if reply.is_ok() && !matches!(request, Request::Query { .. }) {
             self.members.record_accepted(member);
         }
         reply
     }
+}
+
+/// Locks `session` to open or close it. Another command may hold the lock until its own deadline.
+async fn lock_session<'a>(
+    session: &'a Session,
+    attempts: &Attempts,
+) -> Result<MutexGuard<'a, ()>, Error> {
+    timeout(attempts.time_left(), session.changing.lock())
+        .await
+        .map_err(|_| attempts.timeout_error())
 }
 
 /// Corrects the error of a read that was still waiting for an index at the client's deadline. Such a

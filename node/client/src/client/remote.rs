@@ -1,7 +1,7 @@
 //! [`Remote`]: the endpoint of a member in another process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -50,6 +50,9 @@ struct RemoteInner {
     connect_timeout: Duration,
     /// Locked while a task connects.
     connection: Arc<AsyncMutex<Option<Arc<Connection>>>>,
+    /// The value of `connection`, for requests. Under contention, a fair lock would make each
+    /// request wait for the task of the previous request.
+    latest: Mutex<Weak<Connection>>,
     /// The time of the last slow failed attempt to connect. Cleared by an attempt that succeeds or
     /// fails quickly.
     unresponsive_since: Mutex<Option<Instant>>,
@@ -163,6 +166,7 @@ impl Remote {
             credentials,
             connect_timeout,
             connection,
+            latest: Mutex::default(),
             unresponsive_since,
             handshake_failure: Mutex::default(),
             is_rejected: AtomicBool::new(false),
@@ -248,6 +252,7 @@ impl Remote {
     /// Closes the connection once its requests have ended. Does nothing while it is being opened.
     pub(crate) fn disconnect(&self) {
         if let Ok(mut current) = self.inner.connection.try_lock() {
+            *lock(&self.inner.latest) = Weak::new();
             *current = None;
         }
     }
@@ -327,6 +332,15 @@ impl Remote {
     /// Returns the open connection, dialling if needed. Fails at once while the member is
     /// unresponsive.
     async fn connection(&self) -> Result<Arc<Connection>, Error> {
+        let latest = lock(&self.inner.latest).upgrade();
+        match latest {
+            Some(connection) if !connection.has_ended() => Ok(connection),
+            _ => Box::pin(self.reconnect()).await,
+        }
+    }
+
+    /// Dials the member, or waits for the task that does.
+    async fn reconnect(&self) -> Result<Arc<Connection>, Error> {
         let inner = &self.inner;
         let unresponsive = || {
             let handshake_failure = lock(&inner.handshake_failure).clone();
@@ -475,8 +489,9 @@ impl RemoteInner {
         self.was_admitted.store(true, Ordering::Relaxed);
         let tracking = self.tracking.as_ref();
         let ended = tracking.map(|tracking| tracking.connection_ended.clone());
-        let connection = Connection::new(self.address.clone(), stream, ended);
-        Ok(current.insert(Arc::new(connection)).clone())
+        let connection = Arc::new(Connection::new(self.address.clone(), stream, ended));
+        *lock(&self.latest) = Arc::downgrade(&connection);
+        Ok(current.insert(connection).clone())
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of `Client` against mock endpoints.
 
 mod causes;
+mod concurrency;
 mod keys;
 mod slow_members;
 

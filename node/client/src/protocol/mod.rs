@@ -6,6 +6,7 @@ pub(crate) mod cancellation;
 pub(crate) mod digest;
 pub(crate) mod extension;
 pub(crate) mod groups;
+pub(crate) mod joined_frames;
 pub(crate) mod keepalive;
 pub(crate) mod keyed;
 pub(crate) mod message;

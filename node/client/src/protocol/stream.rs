@@ -7,6 +7,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::protocol::wire::{self, HEADER_BYTES};
 
+/// Size in bytes of a connection's read buffer, and maximum size of a write of joined frames. It is
+/// the size of a record of TLS and of Noise.
+pub(crate) const BUFFER_BYTES: usize = 16 << 10;
+
 /// Reads a frame of at most `bytes_max` bytes and verifies its checksum. Returns the contents.
 pub(crate) async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),

@@ -196,7 +196,8 @@ pub(crate) fn check(contents: &[u8], checksum: u32) -> Result<(), WireError> {
 
 /// Returns the frame for the request `number`. `body` appends the frame's kind and its fields.
 pub(super) fn frame(number: u64, body: impl FnOnce(&mut BytesMut)) -> Bytes {
-    let mut out = BytesMut::zeroed(HEADER_BYTES);
+    let mut out = BytesMut::with_capacity(2 * OVERHEAD_BYTES);
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     number.put(&mut out);
     body(&mut out);
     let len = (out.len() - HEADER_BYTES) as u32;

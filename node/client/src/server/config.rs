@@ -20,8 +20,10 @@ options! {
         /// Maximum number of connections. Further connections are refused with a reason.
         connections_max: usize = [1024] in [1 ..],
         /// Maximum number of concurrent requests per connection; further requests wait in the
-        /// socket. A single request is always allowed.
-        requests_max: usize = [128] in [0 ..],
+        /// socket. A single request is always allowed. The requests beyond the first 128 of each
+        /// connection share a quarter of `bytes_max`, in which each counts with 2 KiB, its size,
+        /// and the size of the connection's recent responses.
+        requests_max: usize = [4096] in [0 ..],
         /// Memory budget in bytes for all requests in flight; further requests wait in their
         /// sockets. Half is for requests over 64 KiB. A request reserves budget once it, or its
         /// first 64 KiB, has been received. One small and one large request are always allowed.

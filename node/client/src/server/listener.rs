@@ -480,7 +480,8 @@ impl Shared {
                     reason: no_group::refusal(),
                 }),
             };
-            let (frame, _share) = outgoing(number, true, (None, reply), None, "", responses);
+            let frame = wire::encode_reply(number, &(None, reply), "");
+            let (frame, _share) = outgoing(number, true, None, frame, None, responses);
             timeout(config.io_timeout, write_flushed(&mut socket, &frame))
                 .await
                 .ok()?

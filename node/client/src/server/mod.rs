@@ -12,6 +12,7 @@ pub(crate) mod handshake;
 pub(crate) mod listener;
 mod managed_groups;
 mod old_clients;
+mod pipelining;
 mod recent_health;
 pub(crate) mod restore_listener;
 mod running;

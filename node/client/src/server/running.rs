@@ -6,6 +6,8 @@ use futures::future::{AbortHandle, AbortRegistration, Abortable};
 use quorate_consensus_api::Error;
 use tokio::task::{JoinError, JoinSet};
 
+use crate::server::pipelining::{GUARANTEED_REQUESTS, PipelineBudget, PipelinePermit};
+
 /// The requests of a connection that are being served. Dropping this value aborts them.
 #[derive(Default)]
 pub(super) struct Running {
@@ -56,13 +58,24 @@ impl Running {
         }
     }
 
-    /// Waits until fewer than `count_max` requests are running. A single request is always allowed.
-    pub(super) async fn wait_for_capacity(&mut self, count_max: usize) {
-        while self.tasks.len() >= count_max
-            && let Some(ended) = self.tasks.join_next().await
-        {
-            self.forget(&ended);
+    /// Waits until a further request may run: fewer than `count_max` requests are running, and
+    /// `budget` has room for `bytes` if the request needs that. A single request is always allowed.
+    pub(super) async fn wait_for_capacity(
+        &mut self,
+        count_max: usize,
+        budget: &PipelineBudget,
+        bytes: usize,
+    ) -> Option<PipelinePermit> {
+        while self.tasks.len() >= count_max.clamp(1, GUARANTEED_REQUESTS) {
+            tokio::select! {
+                biased;
+                Some(permit) = budget.reserve(bytes), if self.tasks.len() < count_max => {
+                    return Some(permit);
+                }
+                ended = self.tasks.join_next() => self.forget(&ended?),
+            }
         }
+        None
     }
 
     /// Removes the requests that have ended.

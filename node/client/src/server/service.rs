@@ -195,20 +195,11 @@ async fn handle_call(
         }
         Call::Request(Request::Keyed { key, command }) => {
             let bytes = command.len();
-            let propose = || run_keyed(&server.node, key, command);
+            let propose = || Box::pin(run_keyed(&server.node, key, command));
             let result = server.shedder.run(bytes, propose).await.flatten();
             result.map(|(index, answer)| Reply::Keyed(index, within_limit(answer)))
         }
-        Call::Admin(AdminCall::Backup { is_local }) => {
-            send_backup(&server.node, is_local, caller.number, caller.replies)
-                .await
-                .map(|()| Reply::Query(Bytes::new()))
-        }
-        Call::Admin(AdminCall::Schema) => Ok(Reply::Query((server.typed.schema)().encode())),
-        Call::Admin(AdminCall::RecentHealth) => {
-            Ok(Reply::Query(server.recent_health.get(&server.node).await))
-        }
-        Call::Admin(call) => execute_admin_call(call, &server.node, server.host.as_deref(), caller)
+        Call::Admin(call) => Box::pin(handle_admin_call(server, call, caller))
             .await
             .map(Reply::Query),
         Call::Extension(_) => Err(Error::Refused {
@@ -216,6 +207,24 @@ async fn handle_call(
         }),
     };
     (reply, reserved)
+}
+
+/// Executes an admin call. Its future is large, so the task of a command or a query must not
+/// contain it.
+async fn handle_admin_call(
+    server: &GroupService,
+    call: AdminCall,
+    caller: Caller<'_>,
+) -> Result<Bytes, Error> {
+    match call {
+        AdminCall::Backup { is_local } => {
+            send_backup(&server.node, is_local, caller.number, caller.replies).await?;
+            Ok(Bytes::new())
+        }
+        AdminCall::Schema => Ok((server.typed.schema)().encode()),
+        AdminCall::RecentHealth => Ok(server.recent_health.get(&server.node).await),
+        call => execute_admin_call(call, &server.node, server.host.as_deref(), caller).await,
+    }
 }
 
 /// Drops a response that no frame can hold. A cached response is far smaller.

@@ -181,17 +181,20 @@ impl Sessions {
             return Lookup::Unknown;
         };
         let session = Arc::make_mut(session);
-        self.by_expiry.remove(&(session.expires_at, id));
-        session.expires_at = LogTime(now.0.saturating_add(session.idle_max_ms));
-        self.by_expiry.insert((session.expires_at, id));
+        let expires_at = LogTime(now.0.saturating_add(session.idle_max_ms));
+        // The commands of an entry have the same log time.
+        if expires_at != session.expires_at {
+            self.by_expiry.remove(&(session.expires_at, id));
+            self.by_expiry.insert((expires_at, id));
+            session.expires_at = expires_at;
+        }
         if acknowledged > session.acknowledged {
             session.acknowledged = acknowledged;
-            let unacknowledged = session.responses.split_off(&acknowledged);
-            let dropped = std::mem::replace(&mut session.responses, unacknowledged);
-            self.responses_bytes -= dropped
-                .values()
-                .map(CachedResponse::cost_bytes)
-                .sum::<usize>();
+            while let Some(first) = session.responses.first_entry()
+                && *first.key() < acknowledged
+            {
+                self.responses_bytes -= first.remove().cost_bytes();
+            }
         }
         if sequence < session.acknowledged {
             return Lookup::Acknowledged;

@@ -25,15 +25,14 @@ pub mod sync {
     use std::future::poll_fn;
     use std::pin::pin;
 
-    use loom::sync::Mutex;
-    pub use tokio::sync::{oneshot, watch};
+    pub use tokio::sync::{Mutex, Semaphore, oneshot, watch};
 
     pub mod mpsc;
 
     /// The real `Notify`. Each operation first takes a lock of loom, so that loom can switch
     /// threads there.
     #[derive(Default, Debug)]
-    pub struct Notify(tokio::sync::Notify, Mutex<()>);
+    pub struct Notify(tokio::sync::Notify, loom::sync::Mutex<()>);
 
     impl Notify {
         pub fn new() -> Self {

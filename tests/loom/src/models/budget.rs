@@ -1,13 +1,12 @@
-//! Models of `Budget` and `HostBudget`, and of the window of a client's `Session`.
+//! Models of `Budget` and `HostBudget`, and of the windows of a client's `Sessions`.
 
 use std::sync::Arc;
 use std::thread;
 
-use quorate_consensus_api::SessionId;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use super::Exclusive;
-use crate::client::session::Session;
+use crate::client::session::{COUNTED_BYTES_MAX, Sessions};
 use crate::handle::budget::{Budget, WaitToken};
 use crate::handle::host_budget::HostBudget;
 use crate::worker::block_on::block_on;
@@ -160,15 +159,16 @@ fn host_budget_grant_during_cancellation_is_released() {
 }
 
 fn session_with_full_window_continues_after_oldest_command() {
+    /// Number of large commands that take all permits.
     const WINDOW: u64 = 512;
-    let session = Arc::new(Session::new(SessionId::default()));
-    let oldest = block_on(session.next_sequence());
-    (1..WINDOW).for_each(|_| drop(block_on(session.next_sequence())));
+    let session = Arc::new(Sessions::new());
+    let oldest = block_on(session.next_sequence(COUNTED_BYTES_MAX));
+    (1..WINDOW).for_each(|_| drop(block_on(session.next_sequence(COUNTED_BYTES_MAX))));
     let waiters = [(); 2].map(|()| {
         let session = session.clone();
         // The command stays in flight, so its end wakes no other waiter.
         thread::spawn(move || {
-            std::mem::ManuallyDrop::new(block_on(session.next_sequence())).sequence
+            std::mem::ManuallyDrop::new(block_on(session.next_sequence(0))).sequence
         })
     });
     drop(oldest);

@@ -1,7 +1,10 @@
 //! Tests of slow readers and of panicking requests.
 
+mod concurrency;
+
 use tokio::io::duplex;
 use tokio::join;
+use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
 use super::*;
@@ -27,7 +30,8 @@ async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
         from.read_to_string(&mut received).await.unwrap();
         received
     };
-    join!(write(Box::new(to), queue, &config), reading).1
+    let executing = AtomicUsize::new(0);
+    join!(write(Box::new(to), queue, &config, &executing), reading).1
 }
 
 #[tokio::test(start_paused = true)]
