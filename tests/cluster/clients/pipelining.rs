@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 const COMMANDS: usize = 4096;
 
-/// Number of times that a command was decoded. A node decodes a command when it admits it.
+/// Number of times that `Add(1)` was decoded. A node decodes a command when it admits it.
 static DECODED: AtomicUsize = AtomicUsize::new(0);
 
 #[derive(Serialize, Deserialize)]
@@ -23,7 +23,7 @@ struct Add(u64);
 
 impl From<u64> for Add {
     fn from(amount: u64) -> Self {
-        DECODED.fetch_add(amount as usize, SeqCst);
+        DECODED.fetch_add(usize::from(amount == 1), SeqCst);
         Self(amount)
     }
 }

@@ -11,6 +11,8 @@ use tokio::task::JoinSet;
 use super::*;
 use crate::client::connection::Connection as ClientConnection;
 use crate::protocol::message::Reply;
+use crate::server::pipelining::TASK_BYTES;
+use crate::server::service::GroupService;
 
 const LATENCY: Duration = Duration::from_millis(60);
 
@@ -158,7 +160,8 @@ async fn concurrent_calls_share_reads_and_writes() {
 /// This scheduler runs a woken task next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn concurrent_calls_share_reads_and_writes_on_multi_thread_runtime() {
-    assert_calls_share_reads_and_writes().await;
+    let on_worker = tokio::spawn(assert_calls_share_reads_and_writes());
+    on_worker.await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,6 +184,15 @@ async fn small_requests_run_up_to_requests_max() {
         port.call(false, requests_max + 100, 2).await;
         assert_eq!(port.running_max(), requests_max);
     }
+}
+
+#[test]
+fn task_of_request_fits_its_reservation() {
+    const fn size_of_result<A, B, F>(_: fn(A, B) -> F) -> usize {
+        size_of::<F>()
+    }
+    let bytes = size_of_result(Connection::<GroupService>::respond);
+    assert!(bytes + UNCOUNTED_BYTES_MAX <= TASK_BYTES, "{bytes}");
 }
 
 #[tokio::test(start_paused = true)]
