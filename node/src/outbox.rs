@@ -5,14 +5,19 @@
 //!
 //! The *deliverer* is the member that currently delivers the events. It reaches them through an
 //! [`OutboxSource`], so a single group and a partition share it.
+//!
+//! It works in *rounds*. A round reads some events and passes them to the receiver in batches. It
+//! acknowledges the previous round meanwhile, so the receiver does not wait for a commit.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::fmt::Display;
+use std::mem;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::FutureExt;
+use futures::future::{Either, Map, OptionFuture, join, select};
 use quorate_consensus_api::{ClusterId, ConnectionState, Error, Index, Outbox, Role, StateMachine};
 use quorate_replica::internal::{OutboxReport, log_field};
 use quorate_replica::{ReadLevel, Status};
@@ -24,8 +29,12 @@ use crate::handle::erased::AnyNode;
 use crate::handle::request::{HealthRequest, Request};
 use crate::handle::shared::{NodeShared, is_internal_command};
 
-/// Maximum number of events that are delivered between two acknowledgements.
-const EVENTS_MAX: usize = 256;
+/// Maximum number of events in a batch.
+const BATCH_EVENTS_MAX: usize = 1024;
+/// Number of batches in a round. An acknowledgement may take as long as their delivery.
+const ROUND_BATCHES: usize = 16;
+/// Number of events up to which a round has further batches.
+const ROUND_EVENTS: usize = 256;
 /// Maximum backoff after a failed delivery.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
@@ -177,6 +186,8 @@ impl<S: StateMachine + Outbox<S::Command>, D> OutboxSource for OwnOutbox<'_, S, 
 struct Progress {
     /// The sequence number of the last event that this member has delivered.
     delivered: u64,
+    /// Number of events up to `delivered` that the next round acknowledges.
+    unacknowledged: usize,
     /// The fencing token. `None` if this member needs a new token before it delivers.
     token: Option<Index>,
 }
@@ -216,6 +227,74 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
+        self.deliver_outbox_batches(1, one_by_one(deliver)).await
+    }
+
+    /// Passes the events of the [`Outbox`] to `deliver` like
+    /// [`deliver_outbox`](Self::deliver_outbox), but up to `events_max` in each call. Use it if a
+    /// call takes much longer than an event, such as a request to another machine.
+    ///
+    /// A batch has the oldest undelivered events, in order, and never waits for further events. It
+    /// has at least 1 event and at most 1,024, whatever `events_max` is. The events of a batch have
+    /// the same fencing token. The deliverer holds copies of up to 32 batches, so choose a small
+    /// `events_max` for large events.
+    ///
+    /// If `deliver` fails, all events of the batch are delivered again, with the same
+    /// [idempotency keys](Delivery::idempotency_key). They may then be in other batches.
+    ///
+    /// ```
+    /// # use quorate::disk::DiskError;
+    /// # use quorate::outbox::{Delivery, Outbox, OutboxQueue};
+    /// # use quorate::{ApplyContext, StateMachine, snapshot_with_serde};
+    /// # use serde::{Deserialize, Serialize};
+    /// # #[derive(Serialize, Deserialize)]
+    /// # enum Command { Send(String), Delivered(u64) }
+    /// # #[derive(Clone, Default, Serialize, Deserialize)]
+    /// # struct Mails(OutboxQueue<String>);
+    /// # impl StateMachine for Mails {
+    /// #     type Command = Command;
+    /// #     type Response = ();
+    /// #     fn apply(&mut self, _: ApplyContext, command: Command) {
+    /// #         match command {
+    /// #             Command::Send(mail) => self.0.push(mail),
+    /// #             Command::Delivered(sequence) => self.0.remove_upto(sequence),
+    /// #         }
+    /// #     }
+    /// #     snapshot_with_serde!();
+    /// # }
+    /// # impl Outbox<Command> for Mails {
+    /// #     type Event = String;
+    /// #     fn pending(&self, count_max: usize) -> Result<Vec<(u64, String)>, DiskError> {
+    /// #         Ok(self.0.pending(count_max))
+    /// #     }
+    /// #     fn acknowledge(sequence: u64) -> Command { Command::Delivered(sequence) }
+    /// # }
+    /// # #[tokio::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let [node] = quorate::local::cluster(Mails::default)?;
+    /// node.propose_batch(["a", "b", "c"].map(|mail| Command::Send(mail.into()))).await?;
+    ///
+    /// let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+    /// tokio::spawn(async move {
+    ///     let deliver = |batch: Vec<Delivery<String>>| {
+    ///         sender.send(Vec::from_iter(batch.into_iter().map(|it| it.event)))
+    ///     };
+    ///     node.deliver_outbox_batches(2, deliver).await
+    /// });
+    /// assert_eq!(receiver.recv().await.unwrap(), ["a", "b"]);
+    /// assert_eq!(receiver.recv().await.unwrap(), ["c"]);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn deliver_outbox_batches<F, E>(
+        &self,
+        events_max: usize,
+        deliver: impl FnMut(Vec<Delivery<S::Event>>) -> F,
+    ) -> Error
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
         const {
             assert!(
                 S::OUTBOX.is_some(),
@@ -228,32 +307,54 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
                 "clients can send the command of `Outbox::acknowledge`, and so drop events; return `true` for it from `is_internal_command`"
             );
         }
-        deliver_from(&self.erased(), &OwnOutbox(self), deliver).await
+        deliver_from(&self.erased(), &OwnOutbox(self), events_max, deliver).await
     }
 }
 
-/// Delivers the events of `source` like [`Node::deliver_outbox`]. `node` runs the replica that
-/// holds them.
+/// The call of a receiver of single events. It has a name, so that it is `Send` whenever `F` is.
+type SingleCall<F, E> = Map<OptionFuture<F>, fn(Option<Result<(), E>>) -> Result<(), E>>;
+
+/// Turns a receiver of single events into a receiver of batches that have one event.
+pub fn one_by_one<T, F: Future<Output = Result<(), E>>, E>(
+    mut deliver: impl FnMut(Delivery<T>) -> F,
+) -> impl FnMut(Vec<Delivery<T>>) -> SingleCall<F, E> {
+    move |mut batch| {
+        let or_done: fn(Option<Result<(), E>>) -> _ = |result| result.unwrap_or(Ok(()));
+        OptionFuture::from(batch.pop().map(&mut deliver)).map(or_done)
+    }
+}
+
+/// Delivers the events of `source` like [`Node::deliver_outbox_batches`]. `node` runs the replica
+/// that holds them.
 pub async fn deliver_from<O: OutboxSource, F, E>(
     node: &AnyNode,
     source: &O,
-    deliver: impl FnMut(Delivery<O::Event>) -> F,
+    events_max: usize,
+    deliver: impl FnMut(Vec<Delivery<O::Event>>) -> F,
 ) -> Error
 where
     F: Future<Output = Result<(), E>>,
     E: Display,
 {
-    Deliverer { node, source }.run(deliver).await
+    let batch_events_max = events_max.clamp(1, BATCH_EVENTS_MAX);
+    Deliverer {
+        node,
+        source,
+        batch_events_max,
+    }
+    .run(deliver)
+    .await
 }
 
 /// A member that delivers the events of `source` whenever it has precedence.
 struct Deliverer<'a, O> {
     node: &'a AnyNode,
     source: &'a O,
+    batch_events_max: usize,
 }
 
 impl<O: OutboxSource> Deliverer<'_, O> {
-    async fn run<F, E>(&self, mut deliver: impl FnMut(Delivery<O::Event>) -> F) -> Error
+    async fn run<F, E>(&self, mut deliver: impl FnMut(Vec<Delivery<O::Event>>) -> F) -> Error
     where
         F: Future<Output = Result<(), E>>,
         E: Display,
@@ -288,7 +389,7 @@ impl<O: OutboxSource> Deliverer<'_, O> {
         &self,
         rank: u32,
         progress: &mut Progress,
-        deliver: &mut impl FnMut(Delivery<O::Event>) -> F,
+        deliver: &mut impl FnMut(Vec<Delivery<O::Event>>) -> F,
     ) -> Error
     where
         F: Future<Output = Result<(), E>>,
@@ -311,11 +412,12 @@ impl<O: OutboxSource> Deliverer<'_, O> {
                         progress.token = None;
                         continue;
                     }
-                    self.reporting_oldest(self.deliver_pending(cluster, progress, deliver))
+                    self.reporting_oldest(self.deliver_round(rank, cluster, progress, deliver))
                         .await
                 }
                 (Ok(_), _) => {
                     wait = None;
+                    progress.unacknowledged = 0;
                     drop(
                         self.node
                             .watch()
@@ -375,52 +477,103 @@ impl<O: OutboxSource> Deliverer<'_, O> {
         }
     }
 
-    /// Delivers and acknowledges the oldest events.
-    async fn deliver_pending<F, E>(
+    /// Delivers the oldest undelivered events, and acknowledges those of the previous round.
+    async fn deliver_round<F, E>(
         &self,
+        rank: u32,
         cluster: ClusterId,
         progress: &mut Progress,
-        deliver: &mut impl FnMut(Delivery<O::Event>) -> F,
+        deliver: &mut impl FnMut(Vec<Delivery<O::Event>>) -> F,
     ) -> Result<(), String>
     where
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let token = match progress.token {
-            Some(token) => token,
-            None => *progress
+        let token = if let Some(token) = progress.token {
+            token
+        } else {
+            progress.unacknowledged = 0;
+            *progress
                 .token
-                .insert(self.source.acknowledge(progress.delivered).await?),
+                .insert(self.source.acknowledge(progress.delivered).await?)
         };
+        let unacknowledged = mem::take(&mut progress.unacknowledged);
+        let previous = (unacknowledged > 0).then_some(progress.delivered);
+        let batches = ROUND_BATCHES.max(ROUND_EVENTS / self.batch_events_max);
+        let count_max = unacknowledged + batches * self.batch_events_max;
+        let mut pending = self.source.pending(count_max).await?;
+        pending
+            .events
+            .retain(|(sequence, _)| Some(*sequence) > previous);
+        let acknowledging = OptionFuture::from(previous.map(|it| self.acknowledge(it)));
+        let delivering = self.deliver_batches(cluster, token, pending, progress, deliver);
+        let (acknowledged, delivered) = join(acknowledging, delivering).await;
+        acknowledged.transpose()?;
+        delivered?;
+        // This member would take its own later acknowledgement for the progress of another member.
+        if rank > 0 {
+            progress.unacknowledged = 0;
+            self.acknowledge(progress.delivered).await?;
+        }
+        Ok(())
+    }
+
+    /// Delivers `pending` until an acknowledgement is due.
+    async fn deliver_batches<F, E>(
+        &self,
+        cluster: ClusterId,
+        token: Index,
+        pending: PendingEvents<O::Event>,
+        progress: &mut Progress,
+        deliver: &mut impl FnMut(Vec<Delivery<O::Event>>) -> F,
+    ) -> Result<(), String>
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let node = self.node.shared();
         // Other members see progress only in acknowledgements, and take over without any.
-        let acknowledge_at =
-            self.node.shared().now() + self.node.shared().timing.election_timeout_max / 4;
-        let PendingEvents { events, origins } = self.source.pending(EVENTS_MAX).await?;
-        for (sequence, event) in events {
-            let Some(event) = event else {
-                progress.delivered = sequence;
-                continue;
-            };
+        let acknowledge_at = node.now() + node.timing.election_timeout_max / 4;
+        let PendingEvents { events, origins } = pending;
+        let to_delivery = |(sequence, event): (u64, Option<O::Event>)| {
             let origin = origins.iter().find(|(_, last)| sequence <= *last);
             let cluster = origin.map_or(cluster, |(origin, _)| *origin);
-            let idempotency_key = format!("{cluster}-{sequence}");
-            let delivered = deliver(Delivery {
-                event,
+            Some(Delivery {
+                event: event?,
                 sequence,
-                idempotency_key,
+                idempotency_key: format!("{cluster}-{sequence}"),
                 fencing_token: token.0,
             })
-            .await;
-            delivered.map_err(|error| format!("event {sequence}: {error}"))?;
-            progress.delivered = sequence;
-            report(self.node.shared(), OutboxReport::Delivered);
-            if self.node.shared().now() >= acknowledge_at {
-                break;
+        };
+        let mut events = events.into_iter();
+        loop {
+            let taken: Vec<_> = events.by_ref().take(self.batch_events_max).collect();
+            let Some(&(last, _)) = taken.last() else {
+                return Ok(());
+            };
+            let taken_count = taken.len();
+            let batch: Vec<_> = taken.into_iter().filter_map(to_delivery).collect();
+            if let Some(first) = batch.first().map(|it| it.sequence) {
+                let count = batch.len() as u64;
+                deliver(batch).await.map_err(|error| match count {
+                    1 => format!("event {first}: {error}"),
+                    _ => format!("{count} events from event {first} on: {error}"),
+                })?;
+                report(node, OutboxReport::Delivered(count));
+            }
+            progress.delivered = last;
+            progress.unacknowledged += taken_count;
+            if node.now() >= acknowledge_at {
+                return Ok(());
             }
         }
-        self.source.acknowledge(progress.delivered).await?;
+    }
+
+    /// Removes the events up to `sequence`, and checks that they are gone.
+    async fn acknowledge(&self, sequence: u64) -> Result<(), String> {
+        self.source.acknowledge(sequence).await?;
         match self.source.oldest().await? {
-            Some(oldest) if oldest <= progress.delivered => Err(format!(
+            Some(oldest) if oldest <= sequence => Err(format!(
                 "the command of `Outbox::acknowledge` has not removed event {oldest}, or its number was used again"
             )),
             _ => Ok(()),

@@ -28,7 +28,7 @@ pub use crate::host::bundle::{groups_in_bundle, is_bundle};
 pub use crate::metrics::exposition::Exposition;
 pub use crate::metrics::histogram::{Buckets, Histogram};
 pub use crate::metrics::{MetricFamily, MetricSample, MetricValue};
-pub use crate::outbox::{OutboxSource, PendingEvents, deliver_from};
+pub use crate::outbox::{OutboxSource, PendingEvents, deliver_from, one_by_one};
 pub use crate::recovery::archive::entry_file::EntryFile;
 pub use crate::recovery::archive::head::ArchiveHead;
 pub use crate::recovery::archive::writer::{ArchiveEnd, ArchiveWriter, StagedBase};

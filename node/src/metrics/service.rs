@@ -53,7 +53,7 @@ impl Metrics {
     /// Counts the delivery or the failure in a report of the outbox's deliverer.
     pub(crate) fn outbox_reported(&mut self, report: &OutboxReport) {
         match report {
-            OutboxReport::Delivered => self.add(Series::OutboxDeliveries, 1),
+            OutboxReport::Delivered(events) => self.add(Series::OutboxDeliveries, *events),
             OutboxReport::Failed(_) => self.add(Series::OutboxFailures, 1),
             OutboxReport::Oldest(_) | OutboxReport::Idle => {}
         }

@@ -11,7 +11,9 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use quorate_consensus_api::{GroupId, Index};
 use quorate_lock::{ignore_poison, lock};
-use quorate_node::internal::{NodeInternals, OutboxSource, PendingEvents, deliver_from};
+use quorate_node::internal::{
+    NodeInternals, OutboxSource, PendingEvents, deliver_from, one_by_one,
+};
 use quorate_node::{Delivery, Node, ReadLevel};
 use tokio::sync::Notify;
 
@@ -47,6 +49,21 @@ impl<S: Partition + PartitionedOutbox<S::Command>> Partitions<S> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
+        self.deliver_outbox_batches(1, one_by_one(deliver)).await
+    }
+
+    /// Passes the events of all partitions to `deliver` like
+    /// [`deliver_outbox`](Self::deliver_outbox), but up to `events_max` in each call. A batch has
+    /// events of one partition, and is otherwise as for [`Node::deliver_outbox_batches`].
+    pub async fn deliver_outbox_batches<F, E>(
+        &self,
+        events_max: usize,
+        deliver: impl FnMut(Vec<Delivery<S::Event>>) -> F,
+    ) -> Error
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
         const {
             assert!(
                 S::OUTBOX.is_some(),
@@ -65,7 +82,9 @@ impl<S: Partition + PartitionedOutbox<S::Command>> Partitions<S> {
             }
             for (group, replica) in self.replicas_to_deliver(&groups) {
                 groups.insert(group);
-                deliverers.push(deliver_group::<S, _, _>(group, replica, &deliver));
+                deliverers.push(deliver_group::<S, _, _>(
+                    group, replica, events_max, &deliver,
+                ));
             }
             if deliverers.is_empty() {
                 changed.await;
@@ -112,7 +131,8 @@ where
 async fn deliver_group<S, F, E>(
     group: GroupId,
     replica: ShardHandle,
-    deliver: &Mutex<impl FnMut(Delivery<S::Event>) -> F>,
+    events_max: usize,
+    deliver: &Mutex<impl FnMut(Vec<Delivery<S::Event>>) -> F>,
 ) -> GroupId
 where
     S: Partition + PartitionedOutbox<S::Command>,
@@ -125,7 +145,9 @@ where
             epoch: OnceLock::new(),
             outdated: Notify::new(),
         };
-        let delivering = deliver_from(&replica, &source, |delivery| (*lock(deliver))(delivery));
+        let delivering = deliver_from(&replica, &source, events_max, |batch| {
+            (*lock(deliver))(batch)
+        });
         if cancel_on(source.outdated.notified(), delivering)
             .await
             .is_some()

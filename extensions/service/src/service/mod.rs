@@ -224,6 +224,32 @@ impl<S: Servable, F: Args + Send + 'static> Service<S, F> {
             }
         })
     }
+
+    /// Passes the events to `deliver` like [`outbox`](Self::outbox), but up to `events_max` in each
+    /// call, as [`Node::deliver_outbox_batches`](quorate::Node::deliver_outbox_batches) does.
+    /// Use only one of both methods.
+    pub fn outbox_batches<T, E>(
+        self,
+        events_max: usize,
+        deliver: impl Fn(F, Vec<Delivery<S::Event>>) -> T + Clone + Send + 'static,
+    ) -> Self
+    where
+        S: Outbox<S::Command>,
+        F: Clone,
+        T: Future<Output = Result<(), E>> + Send,
+        E: Display + Send,
+    {
+        self.task("outbox", move |Context { node, flags, .. }| {
+            let deliver = deliver.clone();
+            async move {
+                let deliver = move |batch| deliver(flags.clone(), batch);
+                Err(node
+                    .deliver_outbox_batches(events_max, deliver)
+                    .await
+                    .into())
+            }
+        })
+    }
 }
 
 impl<S: StateMachine, F: Args + Send + 'static, N: Clone + 'static> Service<S, F, N> {

@@ -108,6 +108,30 @@ impl<S: Partition, F: Args + Clone + Send + 'static> Service<S, F, Partitions<S>
             }
         })
     }
+
+    /// Passes the events to `deliver` like [`outbox`](Self::outbox), but up to `events_max` in each
+    /// call, as [`Partitions::deliver_outbox_batches`] does.
+    /// Use only one of both methods.
+    pub fn outbox_batches<T, E>(
+        self,
+        events_max: usize,
+        deliver: impl Fn(F, Vec<Delivery<S::Event>>) -> T + Clone + Send + 'static,
+    ) -> Self
+    where
+        S: PartitionedOutbox<S::Command>,
+        T: Future<Output = Result<(), E>> + Send,
+        E: Display + Send,
+    {
+        self.task("outbox", move |Context { node, flags, .. }| {
+            let deliver = deliver.clone();
+            async move {
+                let deliver = move |batch| deliver(flags.clone(), batch);
+                // The call ends only with the partitions, whose own failure has the cause.
+                node.deliver_outbox_batches(events_max, deliver).await;
+                Ok(())
+            }
+        })
+    }
 }
 
 impl Service<Tablet, NoFlags, Table> {

@@ -21,8 +21,8 @@ const WAIT_DEADLINES_MAX: u32 = 2;
 pub enum OutboxReport {
     /// The oldest event has this sequence number.
     Oldest(u64),
-    /// The receiver has accepted an event.
-    Delivered,
+    /// The receiver has accepted this number of events.
+    Delivered(u64),
     /// An attempt to read, deliver or acknowledge events has failed, with this cause.
     Failed(String),
     /// The outbox is empty, or this member no longer delivers.
@@ -57,7 +57,7 @@ impl OutboxWatch {
                 .filter(|watch| watch.oldest == Some(sequence))
                 .or_else(|| Some(Self::new(Some(sequence), now))),
             // Only a removal is progress, because an event may be delivered again and again.
-            OutboxReport::Delivered => watch,
+            OutboxReport::Delivered(_) => watch,
             OutboxReport::Failed(mut cause) => {
                 truncate(&mut cause);
                 Some(Self {
