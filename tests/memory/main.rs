@@ -5,6 +5,7 @@
 
 #[cfg(feature = "client")]
 mod clients;
+mod keys;
 mod peers;
 mod reads;
 

@@ -202,6 +202,7 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             disk: factory.host_disk(),
             lock_release: factory.lock_release(),
             versions: ServiceVersions::new(host.group_config().manual_finalize, program_version),
+            idempotency_keys_max: host.group_config().idempotency_keys_max,
             start_map: start_map(host.clone(), configure_map),
             shards: Arc::new(TypedShards {
                 host,

@@ -52,6 +52,8 @@ pub(crate) struct HostContext {
     /// The newest map that this host has seen.
     pub(crate) latest: Arc<LatestMap>,
     pub(crate) versions: ServiceVersions,
+    /// The limit of idempotency keys that this host's commands carry.
+    pub(crate) idempotency_keys_max: u32,
     pub(crate) rpc: Rpc,
     pub(crate) statistics: Statistics,
     pub(crate) replicas: RwLock<Replicas>,

@@ -43,8 +43,9 @@ pub enum Error {
     /// The partition has applied another command with the same idempotency key. **The request had
     /// no effect.**
     KeyReused,
-    /// The partition remembers [`COUNT_MAX`](quorate_node::IdempotencyKey::COUNT_MAX) other
-    /// idempotency keys. **The request had no effect.** Retry it later.
+    /// The partition remembers as many idempotency keys as
+    /// [`idempotency_keys_max`](quorate_node::NodeConfig#structfield.idempotency_keys_max) allows.
+    /// **The request had no effect.** Retry it later.
     TooManyKeys,
 }
 

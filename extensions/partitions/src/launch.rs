@@ -53,6 +53,7 @@ pub(crate) struct Launch {
     pub(crate) start_map: StartMap,
     pub(crate) shards: Arc<dyn Shards>,
     pub(crate) versions: ServiceVersions,
+    pub(crate) idempotency_keys_max: u32,
 }
 
 impl Launch {
@@ -70,6 +71,7 @@ impl Launch {
             start_map,
             shards,
             versions,
+            idempotency_keys_max,
         } = self;
         let id = host.id();
         let clock = host.clock();
@@ -106,6 +108,7 @@ impl Launch {
             map_replica: RwLock::new(MapReplica::new(map_replica, disk.as_ref())),
             latest,
             versions,
+            idempotency_keys_max,
             rpc,
             statistics,
             replicas: RwLock::default(),

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use quorate_consensus_api::{FlowLimits, OptionError, SessionOp, StartError, Timing, record};
+use quorate_consensus_api::{FlowLimits, OptionError, StartError, Timing, record};
 use quorate_options::options;
+
+use crate::format::request_header::RequestHeader;
 
 /// Bytes of a frame that are reserved for the message header and the entry header.
 pub const FRAME_OVERHEAD_BYTES: usize = 1024;
@@ -113,6 +115,11 @@ options! {
         /// of its own. Must be at least 1 KiB below the transport's frame size, so 64 MiB itself is
         /// refused.
         entry_bytes_max: usize = [1 MiB] in [0 ..= 64 MiB],
+        /// Number of remembered idempotency keys at which this member's commands with a new key are
+        /// refused. A key stays for 1 hour, so choose 3,600 times the commands per second. A key
+        /// takes about 42 bytes of memory on every member, and each partition has its own keys. Use
+        /// the same value on all nodes. While a member runs quorate 0.1.3, the limit is 1,200,000.
+        idempotency_keys_max: u32 = [2_400_000] in [1 ..= 150_000_000],
         /// Size in bytes of the cache of recent entries.
         cache_bytes_max: usize = [32 MiB] in [0 ..],
         /// Maximum number of unacknowledged frames with entries per peer. The default is high
@@ -359,13 +366,13 @@ impl NodeConfig {
             let problem = format!("is {command}; it must not exceed request_bytes_max, {requests}");
             return invalid("command_bytes_max", problem);
         }
-        // In an entry, the `SessionOp` precedes the command.
-        if command + SessionOp::BYTES_MAX + 4 > record::BODY_BYTES_MAX {
+        // In an entry, a `RequestHeader` precedes the command.
+        if command + RequestHeader::BYTES_MAX + 4 > record::BODY_BYTES_MAX {
             return invalid(
                 "command_bytes_max",
                 format!(
                     "is {command}; it must stay {} bytes below 64 MiB",
-                    SessionOp::BYTES_MAX + 4
+                    RequestHeader::BYTES_MAX + 4
                 ),
             );
         }

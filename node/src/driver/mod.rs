@@ -430,7 +430,10 @@ impl<E: Engine> Driver<E> {
                     self.replica.set_timer(timer.map(|timer| *timer));
                     may_have_conditions = true;
                 }
-                Feedback::Statistics(statistics) => self.metrics.applied(statistics),
+                Feedback::Statistics(statistics) => {
+                    self.replica.set_many_keys(statistics.has_many_keys);
+                    self.metrics.applied(statistics);
+                }
                 Feedback::Announcement(announcement) => self.replica.set_announcement(announcement),
                 Feedback::SnapshotBytes(bytes) => self.replica.set_snapshot_bytes(bytes),
                 Feedback::SnapshotTaken(mark) => {

@@ -12,8 +12,7 @@ use quorate_consensus_api::internal::{
 };
 use quorate_consensus_api::{Error, Index, Payload, StateMachine};
 use quorate_replica::internal::{
-    ClusterVersionInternals, KEY_RETENTION, KEYS_MAX, KeyHeader, KeyedReply, RequestHeader,
-    keys_not_agreed,
+    ClusterVersionInternals, KEY_RETENTION, KeyHeader, KeyedReply, RequestHeader, keys_not_agreed,
 };
 use tokio::sync::oneshot;
 
@@ -38,9 +37,10 @@ impl IdempotencyKey {
     /// The log time for which a cluster remembers a key after it has applied the command: 1 hour.
     /// A retry does not extend that time.
     pub const RETENTION: Duration = KEY_RETENTION;
-    /// Maximum number of keys that a cluster or a group remembers. It sustains 333 new keys per
-    /// second.
-    pub const COUNT_MAX: usize = KEYS_MAX;
+    /// Maximum number of keys that a cluster or a group remembers with the default of
+    /// [`idempotency_keys_max`](crate::NodeConfig#structfield.idempotency_keys_max). It sustains 666
+    /// new keys per second.
+    pub const COUNT_MAX: usize = 2_400_000;
 
     /// Creates a key from any bytes.
     ///
@@ -109,8 +109,9 @@ pub struct KeyedResponse<R> {
 pub enum KeyedError {
     /// Another command was applied with the same key. **The request had no effect.**
     KeyReused,
-    /// The cluster remembers [`IdempotencyKey::COUNT_MAX`] other keys. **The request had no
-    /// effect.** Retry it later.
+    /// The cluster remembers as many keys as
+    /// [`idempotency_keys_max`](crate::NodeConfig#structfield.idempotency_keys_max) allows. **The
+    /// request had no effect.** Retry it later.
     TooManyKeys,
     /// The request has failed like any other proposal. A retry with the same key is safe.
     Request(Error),
@@ -128,11 +129,11 @@ impl Explain for KeyedError {
             Self::KeyReused => Explanation::new("the idempotency key belongs to another command")
                 .with_no_effect()
                 .with_remedy("use a new key for each command, and the same command in each retry"),
-            Self::TooManyKeys => Explanation::new(format!(
-                "the cluster remembers {KEYS_MAX} idempotency keys, and has no room for another key"
-            ))
+            Self::TooManyKeys => Explanation::new(
+                "the cluster has no room for another idempotency key",
+            )
             .with_no_effect()
-            .with_remedy("try again when older keys have expired"),
+            .with_remedy("try again when older keys have expired, or raise the option `idempotency_keys_max` of all nodes"),
             Self::Request(error) => error.explain(),
         }
     }
@@ -192,7 +193,7 @@ impl<S: StateMachine, D> Node<S, D> {
         let request = move |command: Bytes, bytes| {
             let (response, receiver) = oneshot::channel::<WriteResponse<KeyedReply>>();
             let request = Request::ProposeInSession {
-                op: Box::new(RequestHeader::Keyed(header(&command))),
+                op: Box::new(RequestHeader::Keyed(header(&command), None)),
                 command,
                 waiter: Waiter::Commands(Box::new(response)),
                 bytes,

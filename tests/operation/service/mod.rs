@@ -1,8 +1,10 @@
-//! The outbox, the timers, the sessions and the internal commands of a service.
+//! The outbox, the timers, the sessions, the idempotency keys and the internal commands of a service.
 
 #[cfg(feature = "client")]
 mod internal_commands;
+mod keys;
 mod outbox;
+mod outbox_batches;
 mod sessions;
 mod tasks;
 mod timers;
@@ -27,11 +29,17 @@ const ROUND_TRIP: Duration = Duration::from_millis(40);
 
 /// Starts three nodes in virtual time, and waits until they serve.
 async fn start_nodes() -> ([Node<Tasks>; 3], Links) {
+    start_nodes_with(|_| inline_config()).await
+}
+
+/// Starts three nodes like [`start_nodes`]. `config` returns the options for a node ID.
+async fn start_nodes_with(config: impl Fn(u64) -> NodeConfig) -> ([Node<Tasks>; 3], Links) {
     let links = Links::with_round_trip(3, ROUND_TRIP);
     let clock = VirtualClock::begin();
-    let setup = ClusterSetup::<Selected>::new("tasks", 1..=3).config(inline_config());
+    let setup = ClusterSetup::<Selected>::new("tasks", 1..=3);
     let nodes = [1, 2, 3].map(|id| {
         let builder = setup.builder(id, Tasks::default()).clock(clock.clone());
+        let builder = builder.config(config(id));
         builder.transport(links.transport(id)).start().unwrap()
     });
     nodes[0].read(|_| ()).await.unwrap();

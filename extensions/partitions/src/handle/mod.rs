@@ -173,7 +173,8 @@ impl<S: Partition> Partitions<S> {
         command: S::Command,
     ) -> Result<KeyedResponse<S::Response>, Error> {
         let encoded = encode_with_header(&[], &command).map_err(Error::unreadable)?;
-        let bytes = keyed_bytes(&key_hashes(key, &encoded), &encoded);
+        let keys_max = self.context().idempotency_keys_max;
+        let bytes = keyed_bytes(&key_hashes(key, &encoded), keys_max, &encoded);
         drop((command, encoded));
         let deadline = self.context().after(KEYED_RETRIES_TIMEOUT);
         let outcome = self

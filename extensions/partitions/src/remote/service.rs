@@ -130,7 +130,8 @@ impl Service {
                     .await
             }
             Operation::CommandWithKey { key, command } => {
-                let bytes = keyed_bytes(&key, &self.admit(command, granted).await?);
+                let keys_max = self.partitions.context().idempotency_keys_max;
+                let bytes = keyed_bytes(&key, keys_max, &self.admit(command, granted).await?);
                 router.route_encoded(RequestKind::KeyedCommand, bytes).await
             }
             Operation::Call(request) => match &self.policy {

@@ -74,7 +74,9 @@ impl<S: Partition> Applying<'_, S> {
                 }
             }
             CommandKind::ExactlyOnce(id, command) => self.apply_once(id, command, bytes),
-            CommandKind::Keyed(header, command) => self.apply_keyed(header, command, bytes),
+            CommandKind::Keyed(header, keys_max, command) => {
+                self.apply_keyed(header, keys_max, command, bytes)
+            }
             CommandKind::Acknowledgement(header, command) => {
                 self.acknowledge(header, command, bytes)
             }
@@ -118,13 +120,14 @@ impl<S: Partition> Applying<'_, S> {
     fn apply_keyed(
         &mut self,
         header: KeyHeader,
+        keys_max: u32,
         command: S::Command,
         bytes: usize,
     ) -> Result<Reply<S::Response>, Failure> {
         let Some(has_all_keys) = self.serves_further_keys(&command) else {
             return Ok(Reply::NotServed);
         };
-        let reply = match self.keys.reply_without_applying(header) {
+        let reply = match self.keys.reply_without_applying(header, keys_max) {
             Some(reply) => reply,
             None if !has_all_keys => return Ok(Reply::KeysSeparated),
             None => {

@@ -191,13 +191,13 @@ impl OwnState {
         }))
     }
 
-    /// Returns the head record, and the records of `buckets`.
-    fn records(&self, buckets: impl Iterator<Item = u32>) -> Records {
+    /// Returns the head record with the `stored_keys`, and the records of `buckets`.
+    fn records(&self, buckets: impl Iterator<Item = u32>, stored_keys: &StoredKeys) -> Records {
         let head = encode_head(
             self.version,
             &self.metadata,
             self.responses.times(),
-            &self.stored_keys,
+            stored_keys,
         );
         let buckets =
             buckets.map(|bucket| (bucket_key(bucket), self.responses.encode_bucket(bucket)));
@@ -319,7 +319,7 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
                 || own.metadata != old_metadata
                 || own.responses.times() != old_times
             {
-                records.extend(own.records(buckets.into_iter()));
+                records.extend(own.records(buckets.into_iter(), &own.stored_keys));
             }
             Ok(records)
         })?;
@@ -366,8 +366,11 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
     fn export(&self) -> Result<ExportFn, Failure> {
         self.call(|own, user| {
             let buckets = (0..BUCKETS).filter(|_| !own.responses.times().is_unused());
-            let mut records = own.records(buckets);
-            records.extend(key_records(&own.keys, &mut StoredKeys::default()));
+            // The copy may place the pages in other records than this database does.
+            let mut stored_keys = StoredKeys::default();
+            let pages = key_records(&own.keys, &mut stored_keys);
+            let mut records = own.records(buckets, &stored_keys);
+            records.extend(pages);
             self.0.disk.export_with(&user.view(), own.version, records)
         })
     }

@@ -26,6 +26,7 @@
 //!  3  u64 skipped indexes
 //!  4  part: the record of the outbox
 //!  5  the idempotency keys: their two queues in a snapshot, and the ranges of the queues in a head record
+//!  6  in place of 5 in a head record: the ranges, and the use of the keys' large ring
 //! ```
 //!
 //! `tests/released/data/0896e3d/partitions.tar.xz` has snapshots of format 1. `src/tests/data/a999b19a`
@@ -60,8 +61,8 @@ const SKIPPED_INDEXES: u8 = 3;
 const EVENTS: u8 = 4;
 /// Format byte of the prefix with the idempotency keys.
 const KEYS: u8 = 5;
-/// Size in bytes of the ranges of the keys in a head record.
-const STORED_KEYS_BYTES: usize = 32;
+/// Format byte of the prefix of a head record whose idempotency keys use their large ring.
+const KEYS_WITH_LARGE_RING: u8 = 6;
 /// Size in bytes of the chunks in which a part is buffered.
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -128,9 +129,9 @@ struct Prefix<K> {
 }
 
 /// Reads the prefixes, and the format byte that follows them.
-fn read_format<K: Default>(
-    from: &mut dyn Read,
-    read_keys: impl FnOnce(&mut dyn Read) -> Result<K, Failure>,
+fn read_format<K: Default, R: Read + ?Sized>(
+    mut from: &mut R,
+    read_keys: impl FnOnce(&mut R, u8) -> Result<K, Failure>,
 ) -> Result<(Prefix<K>, u8), Failure> {
     let mut prefix = Prefix::<K>::default();
     let mut format = [0];
@@ -143,12 +144,12 @@ fn read_format<K: Default>(
     }
     if format == [EVENTS] {
         let mut events = Vec::new();
-        read_part(from, |part| Ok(part.read_to_end(&mut events)?))?;
+        read_part(&mut from, |part| Ok(part.read_to_end(&mut events)?))?;
         prefix.events = responses::decode(&events)?;
         from.read_exact(&mut format)?;
     }
-    if format == [KEYS] {
-        prefix.keys = read_keys(from)?;
+    if let [KEYS | KEYS_WITH_LARGE_RING] = format {
+        prefix.keys = read_keys(from, format[0])?;
         from.read_exact(&mut format)?;
     }
     Ok((prefix, format[0]))
@@ -186,7 +187,7 @@ pub(crate) fn read_part<T>(
 
 /// Reads a snapshot up to its sealed half.
 pub(crate) fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses, Keys), Failure> {
-    let (prefix, format) = read_format(from, |from| Keys::default().read_queues(from))?;
+    let (prefix, format) = read_format(from, |from, _| Keys::default().read_queues(from))?;
     let (mut metadata, responses) = match format {
         BLANK => Default::default(),
         WITHOUT_RESPONSES => {
@@ -237,7 +238,11 @@ pub(crate) fn encode_head(
     };
     let mut out = prefix(metadata.skipped_indexes, &metadata.events);
     if *keys != StoredKeys::default() {
-        out.push(KEYS);
+        out.push(if keys.has_large_ring() {
+            KEYS_WITH_LARGE_RING
+        } else {
+            KEYS
+        });
         keys.encode(&mut out);
     }
     out.extend(record);
@@ -245,10 +250,8 @@ pub(crate) fn encode_head(
 }
 
 pub(crate) fn decode_head(mut record: &[u8]) -> Result<Head, Failure> {
-    let (prefix, format) = read_format(&mut record, |from| {
-        let mut ranges = vec![0; STORED_KEYS_BYTES];
-        from.read_exact(&mut ranges)?;
-        StoredKeys::decode(&mut ranges.into()).ok_or_else(responses::damaged)
+    let (prefix, format) = read_format(&mut record, |from, format| {
+        StoredKeys::decode(from, format == KEYS_WITH_LARGE_RING).ok_or_else(responses::damaged)
     })?;
     let (version, mut metadata, times) = match format {
         HEAD => responses::decode(record)?,

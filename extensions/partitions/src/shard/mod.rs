@@ -236,7 +236,7 @@ impl<S: Partition> StateMachine for Shard<S> {
         match &shard_command.kind {
             CommandKind::Command(command)
             | CommandKind::ExactlyOnce(_, command)
-            | CommandKind::Keyed(_, command)
+            | CommandKind::Keyed(_, _, command)
             | CommandKind::Acknowledgement(_, command) => S::version_needed(command),
             CommandKind::Step(step) => step.version_needed(),
         }

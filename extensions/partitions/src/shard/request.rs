@@ -68,9 +68,10 @@ impl<C: Payload> ShardCommand<C> {
                 CommandKind::ExactlyOnce(id, decode_command(bytes.slice_ref(command))?)
             }
             Some(&KEYED) => {
-                let (hashes, command) = split_header(&bytes)?;
+                let ((hashes, keys_max), command) = split_header(&bytes)?;
                 CommandKind::Keyed(
                     KeyHeader::from_bytes(hashes),
+                    u32::from_le_bytes(keys_max),
                     decode_command(bytes.slice_ref(command))?,
                 )
             }
@@ -114,7 +115,7 @@ impl<C: Payload> ShardCommand<C> {
         match &self.kind {
             CommandKind::Command(command)
             | CommandKind::ExactlyOnce(_, command)
-            | CommandKind::Keyed(_, command) => Some(command),
+            | CommandKind::Keyed(_, _, command) => Some(command),
             CommandKind::Acknowledgement(..) | CommandKind::Step(_) => None,
         }
     }
@@ -126,8 +127,9 @@ pub(super) enum CommandKind<C> {
     Command(C),
     /// A command that is applied only if the shard has no record of its ID.
     ExactlyOnce(RequestId, C),
-    /// A command that is applied only if the shard does not know its idempotency key.
-    Keyed(KeyHeader, C),
+    /// A command that is applied only if the shard does not know its idempotency key, and has
+    /// fewer keys than the limit of the host that sent the command.
+    Keyed(KeyHeader, u32, C),
     /// The command that removes delivered events.
     Acknowledgement(Acknowledged, C),
     /// An internal command of a split or an import.
@@ -158,8 +160,10 @@ pub(crate) fn is_once(bytes: &[u8]) -> bool {
 }
 
 /// Encodes a command with an idempotency key. `command` is the encoding of the user's command.
-pub(crate) fn keyed_bytes(key: &KeyHashes, command: &[u8]) -> Bytes {
-    [&[KEYED][..], key, command].concat().into()
+pub(crate) fn keyed_bytes(key: &KeyHashes, keys_max: u32, command: &[u8]) -> Bytes {
+    [&[KEYED][..], key, &keys_max.to_le_bytes(), command]
+        .concat()
+        .into()
 }
 
 /// Returns true if `bytes` encodes a command with an idempotency key.
@@ -255,7 +259,9 @@ impl<C: Payload> Payload for ShardCommand<C> {
         let command = match encoded {
             [USER, command @ ..] => Some(command),
             [ONCE, ..] => split_header::<RequestId>(encoded).ok().map(|it| it.1),
-            [KEYED, ..] => split_header::<KeyHashes>(encoded).ok().map(|it| it.1),
+            [KEYED, ..] => split_header::<(KeyHashes, [u8; 4])>(encoded)
+                .ok()
+                .map(|it| it.1),
             [ACKNOWLEDGEMENT, ..] => split_header::<Acknowledged>(encoded).ok().map(|it| it.1),
             _ => None,
         };

@@ -21,6 +21,7 @@ fn flags_of_each_type_set_their_options() {
         "--node.heartbeat=50ms",
         "--node.keep-bytes=1GiB",
         "--node.snapshot-every-entries=10k",
+        "--node.idempotency-keys-max=36000000",
         "--node.manual-finalize=yes",
         "--node.leader-placement=Latency",
         "--node.preferred-zone= east\r",
@@ -31,6 +32,7 @@ fn flags_of_each_type_set_their_options() {
         .heartbeat(Duration::from_millis(50))
         .keep_bytes(1 << 30)
         .snapshot_every_entries(10_000)
+        .idempotency_keys_max(36_000_000)
         .manual_finalize(true)
         .leader_placement(LeaderPlacement::Latency)
         .preferred_zone(Some("east".to_owned()));

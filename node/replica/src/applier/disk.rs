@@ -51,6 +51,8 @@ const BASE_KEY: u32 = PROGRESS_KEY + 1;
 const JOURNAL_KEY: u32 = BASE_KEY + 1;
 /// The format of the records.
 const FORMAT: u8 = 1;
+/// The format of the records once the idempotency keys use their large ring.
+const LARGE_RING_FORMAT: u8 = 2;
 /// Size in bytes up to which the journal grows even if the base is smaller.
 const JOURNAL_BYTES_MIN: usize = 64 << 10;
 
@@ -265,7 +267,10 @@ impl AnyApplier {
 
     fn encode_progress(&self, journal_records: u32) -> Vec<u8> {
         let mut out = BytesMut::new();
-        FORMAT.put(&mut out);
+        match &self.disk {
+            Some(disk) if disk.stored_keys.has_large_ring() => LARGE_RING_FORMAT.put(&mut out),
+            _ => FORMAT.put(&mut out),
+        }
         self.applied.put(&mut out);
         self.generation.put(&mut out);
         self.time.put(&mut out);
@@ -293,7 +298,8 @@ impl AnyApplier {
         let Some(progress) = disk.database.record(PROGRESS_KEY)? else {
             return Ok(());
         };
-        if progress.first().is_some_and(|format| *format > FORMAT) {
+        let format = progress.first().copied();
+        if format > Some(LARGE_RING_FORMAT) {
             return Err(Failure(
                 "the database was written by a newer version; use that version".to_owned(),
             ));
@@ -315,8 +321,8 @@ impl AnyApplier {
             .ok_or_else(|| damaged(PROGRESS_KEY))?;
         self.supported_version.check(self.version, "the database")?;
         if self.version.has_keys() {
-            disk.stored_keys =
-                StoredKeys::decode(&mut progress).ok_or_else(|| damaged(PROGRESS_KEY))?;
+            disk.stored_keys = StoredKeys::decode(&mut progress, format == Some(LARGE_RING_FORMAT))
+                .ok_or_else(|| damaged(PROGRESS_KEY))?;
             self.keys.load(&disk.stored_keys, record, damaged)?;
         }
         self.compared = Record::decode(&mut progress);
@@ -344,7 +350,7 @@ impl AnyApplier {
 
     /// Restores the fields of the progress record, and returns the number of journal records.
     fn decode_progress(&mut self, from: &mut Bytes) -> Option<u32> {
-        if from.try_get_u8().ok()? != FORMAT {
+        if !matches!(from.try_get_u8().ok()?, FORMAT | LARGE_RING_FORMAT) {
             return None;
         }
         self.applied = Index::take(from).ok()?;

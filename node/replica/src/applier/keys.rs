@@ -5,111 +5,87 @@
 //!
 //! A client cannot notice that its key was forgotten. So a key stays for the whole retention, and a
 //! full table refuses new keys. Only responses are dropped early. Keys and responses both leave in
-//! the order of their arrival, so each is a [`PagedQueue`].
+//! the order of their arrival, so each is a queue.
+//!
+//! A command carries the limit of the member that proposes it. So all replicas accept and refuse
+//! the same commands, whatever their own options are.
 
+mod index;
 mod paged_queue;
 mod records;
 mod snapshot;
+mod use_queue;
 
-use std::collections::BTreeMap;
+use std::iter;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
 use quorate_consensus_api::{ApplyContext, Failure, LogTime};
 
+use crate::applier::keys::index::KeyIndex;
 use crate::applier::keys::paged_queue::{PAGE_BYTES, PagedQueue};
 pub use crate::applier::keys::records::StoredKeys;
+use crate::applier::keys::use_queue::{KeyUse, UNCACHED_LEN, UseQueue};
 use crate::applier::{AnyApplier, OpenTransaction};
-use crate::format::request_header::{KeyHash, KeyHeader};
+use crate::format::request_header::{IMPLIED_KEYS_MAX, KeyHeader};
 use crate::reply::KeyedReply;
 
 /// The log time for which a key is remembered after its command was applied.
 pub const KEY_RETENTION: Duration = Duration::from_hours(1);
-/// Maximum number of keys. With [`KEY_RETENTION`], it sustains 333 new keys per second.
-pub const KEYS_MAX: usize = 1_200_000;
 
 /// Bounds on the keys. They must be equal on all replicas and in all releases.
 #[derive(Debug)]
 pub(crate) struct KeyLimits {
-    pub(crate) keys_max: usize,
+    /// Maximum number of keys for a command that carries no limit.
+    pub(crate) implied_keys_max: u32,
     /// Maximum bytes of all cached responses.
     pub(crate) responses_bytes_max: u64,
     /// Maximum bytes of a cached response.
     pub(crate) response_bytes_max: usize,
     /// Number of records that the pages of a queue use in a database. It must exceed the number of
-    /// pages of a full queue.
+    /// pages of the responses, and of `implied_keys_max` keys.
     pub(crate) ring_pages: u64,
+    /// Number of records for the keys that have outgrown `ring_pages`. It bounds any table.
+    pub(crate) large_ring_pages: u64,
+    /// Maximum number of records of the large ring that a transaction empties, in addition to as
+    /// many as it writes.
+    pub(crate) emptied_pages_max: u64,
 }
 
 impl KeyLimits {
     /// The limits that all replicas use.
     pub(crate) const CURRENT: Self = Self {
-        keys_max: KEYS_MAX,
+        implied_keys_max: IMPLIED_KEYS_MAX,
         responses_bytes_max: 32 << 20,
         response_bytes_max: 1 << 20,
         ring_pages: 1 << 14,
+        large_ring_pages: 1 << 21,
+        emptied_pages_max: 256,
     };
 
     /// Returns the length in bytes up to which a queue fits into its records.
     const fn ring_bytes(&self) -> u64 {
         (self.ring_pages - 1) * PAGE_BYTES
     }
+
+    /// Returns the length in bytes up to which the keys fit into the large ring.
+    const fn large_ring_bytes(&self) -> u64 {
+        (self.large_ring_pages - 1) * PAGE_BYTES
+    }
 }
 
-const _: () = assert!(KEYS_MAX as u64 * KeyUse::BYTES <= KeyLimits::CURRENT.ring_bytes());
+const _: () = assert!(IMPLIED_KEYS_MAX as u64 * KeyUse::BYTES <= KeyLimits::CURRENT.ring_bytes());
 const _: () = assert!(KeyLimits::CURRENT.responses_bytes_max <= KeyLimits::CURRENT.ring_bytes());
-
-/// The application of a command with a key.
-struct KeyUse {
-    header: KeyHeader,
-    time: LogTime,
-    /// The position of the response in its queue.
-    response_at: u64,
-    /// The length of the response in bytes, or `None` if it was never cached.
-    response_len: Option<u32>,
-}
-
-impl KeyUse {
-    /// Size of the encoding in bytes.
-    const BYTES: u64 = 16 + 12 + 8 + 8 + 4;
-    /// The encoded length of a response that was never cached.
-    const UNCACHED: u32 = u32::MAX;
-
-    fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(Self::BYTES as usize);
-        out.put_slice(&self.header.key);
-        out.put_slice(&self.header.fingerprint);
-        out.put_u64_le(self.time.0);
-        out.put_u64_le(self.response_at);
-        out.put_u32_le(self.response_len.unwrap_or(Self::UNCACHED));
-        out
-    }
-
-    fn decode(from: &[u8]) -> Option<Self> {
-        let (&key, from) = from.split_first_chunk()?;
-        let (&fingerprint, mut from) = from.split_first_chunk()?;
-        Some(Self {
-            header: KeyHeader { key, fingerprint },
-            time: LogTime(from.try_get_u64_le().ok()?),
-            response_at: from.try_get_u64_le().ok()?,
-            response_len: Some(from.try_get_u32_le().ok()?).filter(|len| *len != Self::UNCACHED),
-        })
-    }
-}
+const _: () = assert!(KeyLimits::CURRENT.response_bytes_max < UNCACHED_LEN as usize);
 
 /// The stored part of [`Keys`]. A clone shares the pages, and serves as a snapshot.
 #[derive(Clone, Default, Debug)]
 pub struct KeyQueues {
-    /// An encoded [`KeyUse`] for each key, oldest first.
-    uses: PagedQueue,
+    uses: UseQueue,
     responses: PagedQueue,
 }
 
 impl KeyQueues {
-    fn use_at(&self, position: u64) -> Option<KeyUse> {
-        KeyUse::decode(&self.uses.get(position, KeyUse::BYTES)?)
-    }
-
     fn response_of(&self, key_use: &KeyUse) -> Option<Bytes> {
         let len = key_use.response_len?.into();
         self.responses
@@ -124,9 +100,12 @@ impl KeyQueues {
 
     /// Returns all keys, oldest first.
     pub fn into_entries(self) -> impl Iterator<Item = KeyEntry> {
-        let positions = self.uses.range().clone().step_by(KeyUse::BYTES as usize);
-        positions.filter_map(move |position| {
-            let key_use = self.use_at(position)?;
+        let mut number = self.uses.numbers().start;
+        let mut next = self.uses.get(number);
+        iter::from_fn(move || {
+            let key_use = next?;
+            next = self.uses.after(number, &key_use);
+            number += 1;
             Some(KeyEntry {
                 header: key_use.header,
                 time: key_use.time,
@@ -152,8 +131,7 @@ pub struct KeyEntry {
 pub struct Keys {
     limits: &'static KeyLimits,
     queues: KeyQueues,
-    /// The position of each key's [`KeyUse`].
-    positions: BTreeMap<KeyHash, u64>,
+    index: KeyIndex,
 }
 
 impl Default for Keys {
@@ -167,7 +145,7 @@ impl Keys {
         Self {
             limits,
             queues: KeyQueues::default(),
-            positions: BTreeMap::new(),
+            index: KeyIndex::default(),
         }
     }
 
@@ -175,41 +153,43 @@ impl Keys {
         *self = Self::new(self.limits);
     }
 
-    /// Returns the keys in `queues`, or `None` if the last key is cut short.
+    /// Returns the keys in `queues`, or `None` if the queues do not end with the same response.
     fn from_queues(limits: &'static KeyLimits, queues: KeyQueues) -> Option<Self> {
-        let positions = queues.uses.range().clone().step_by(KeyUse::BYTES as usize);
-        let positions = positions
-            .map(|position| Some((queues.use_at(position)?.header.key, position)))
-            .collect::<Option<_>>()?;
+        let KeyQueues { uses, responses } = &queues;
+        let last = uses.numbers().next_back().and_then(|last| uses.get(last));
+        if last.is_some_and(|last| last.response_end() != responses.range().end) {
+            return None;
+        }
         Some(Self {
             limits,
+            index: KeyIndex::of(uses),
             queues,
-            positions,
         })
     }
 
     /// Removes the keys whose retention has passed, and their responses.
     #[inline]
     pub fn expire(&mut self, now: LogTime) {
-        while !self.positions.is_empty()
-            && let position = self.queues.uses.range().start
-            && let Some(oldest) = self.queues.use_at(position)
-            && Duration::from_millis(now.millis_since(oldest.time)) > KEY_RETENTION
-        {
-            self.positions.remove(&oldest.header.key);
-            self.queues.uses.drop_before(position + KeyUse::BYTES);
-            let len = oldest.response_len.unwrap_or(0);
-            let response_end = oldest.response_at.saturating_add(len.into());
-            self.queues.responses.drop_before(response_end);
+        let KeyQueues { uses, responses } = &mut self.queues;
+        if uses.drop_expired(|time| Duration::from_millis(now.millis_since(time)) > KEY_RETENTION) {
+            let oldest = uses.get(uses.numbers().start);
+            responses.drop_before(oldest.map_or(u64::MAX, |oldest| oldest.response_at));
+            self.index.trim(uses);
         }
     }
 
-    /// Returns the reply to a command that must not be applied. Returns `None` for a new key that
-    /// has room.
-    pub fn reply_without_applying(&self, header: KeyHeader) -> Option<KeyedReply> {
-        let position = self.positions.get(&header.key);
-        let Some(earlier) = position.and_then(|position| self.queues.use_at(*position)) else {
-            let is_full = self.positions.len() >= self.limits.keys_max;
+    /// Returns whether the records of a database have room for another key.
+    const fn has_room(&self) -> bool {
+        (self.queues.uses.len() + 1) * KeyUse::BYTES <= self.limits.large_ring_bytes()
+    }
+
+    /// Returns the reply to a command that must not be applied. Returns `None` for a new key, if
+    /// the table has fewer than `keys_max` keys.
+    pub fn reply_without_applying(&self, header: KeyHeader, keys_max: u32) -> Option<KeyedReply> {
+        let uses = &self.queues.uses;
+        let number = self.index.find(uses, &header.key);
+        let Some(earlier) = number.and_then(|number| uses.get(number)) else {
+            let is_full = uses.len() >= keys_max.into() || !self.has_room();
             return is_full.then_some(KeyedReply::TooManyKeys);
         };
         if earlier.header != header {
@@ -221,10 +201,14 @@ impl Keys {
     /// Adds a key of another table, unless it is known. The key may exceed the limit of new keys.
     /// Returns false if the records of a database have no room for it.
     pub fn inherit(&mut self, entry: &KeyEntry) -> bool {
-        if self.positions.contains_key(&entry.header.key) {
+        if self
+            .index
+            .find(&self.queues.uses, &entry.header.key)
+            .is_some()
+        {
             return true;
         }
-        let has_room = self.queues.uses.len() + KeyUse::BYTES <= self.limits.ring_bytes();
+        let has_room = self.has_room();
         if has_room {
             self.insert(entry.header, entry.time, entry.response.as_deref());
         }
@@ -241,8 +225,8 @@ impl Keys {
             response_at: responses.range().end,
             response_len: response.map(|bytes| bytes.len() as u32),
         };
-        self.positions.insert(header.key, uses.range().end);
-        uses.push(&key_use.encode());
+        uses.push(&key_use);
+        self.index.add_last(uses);
         responses.push(response.unwrap_or_default());
         let end = responses.range().end;
         responses.drop_before(end.saturating_sub(self.limits.responses_bytes_max));
@@ -251,8 +235,14 @@ impl Keys {
 
 impl AnyApplier {
     /// Returns the number of idempotency keys that the state remembers.
-    pub fn key_count(&self) -> usize {
-        self.keys.positions.len()
+    pub const fn key_count(&self) -> usize {
+        self.keys.queues.uses.len() as usize
+    }
+
+    /// Returns whether the table is so full that commands need their own limit. The margin covers
+    /// the keys that this replica has not applied yet.
+    pub(super) const fn has_many_keys(&self) -> bool {
+        self.key_count() >= self.keys.limits.implied_keys_max as usize / 6 * 5
     }
 
     /// Returns the reason why this state machine cannot have idempotency keys, if there is one.
@@ -268,14 +258,16 @@ impl AnyApplier {
         &mut self,
         at: ApplyContext,
         header: KeyHeader,
+        keys_max: Option<u32>,
         command: Bytes,
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<KeyedReply, Failure> {
+        let keys_max = keys_max.unwrap_or(self.keys.limits.implied_keys_max);
         let reply = match self.key_refusal() {
             Some(reason) => Some(KeyedReply::Refused(reason)),
             // The snapshots and the records of an earlier level would lose the key.
             None if !self.version.has_keys() => Some(KeyedReply::Refused(NOT_AGREED)),
-            None => self.keys.reply_without_applying(header),
+            None => self.keys.reply_without_applying(header, keys_max),
         };
         self.record_position(at, reply.is_none());
         if let Some(reply) = reply {

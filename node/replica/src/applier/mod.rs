@@ -85,6 +85,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     timers_fired: u64,
     /// The number of sessions and their bytes when the statistics were last taken.
     reported_sessions: (usize, usize),
+    /// Whether there were many keys when the statistics were last taken.
+    reported_many_keys: bool,
     skipped: Skipped,
     late: LateEntries,
     /// The position after the last applied command, or a later position.
@@ -180,6 +182,7 @@ impl<S: StateMachine> AnyApplier<S> {
             control: ControlState::default(),
             timers_fired: 0,
             reported_sessions: (0, 0),
+            reported_many_keys: false,
             skipped: Skipped::default(),
             late: LateEntries::default(),
             commands_end: ChangePosition::START,
@@ -439,8 +442,8 @@ impl AnyApplier {
                 Ok(RequestHeader::Session(op)) => self
                     .apply_in_session(entry, at, op, command, transaction)
                     .map(|response| replies.send(Reply::Session(response))),
-                Ok(RequestHeader::Keyed(header)) => self
-                    .apply_with_key(at, header, command, transaction)
+                Ok(RequestHeader::Keyed(header, keys_max)) => self
+                    .apply_with_key(at, header, keys_max, command, transaction)
                     .map(|reply| replies.send(Reply::Answer(&mut Some(reply)))),
                 Err(error) => Err(Failure(error.to_string())),
             };

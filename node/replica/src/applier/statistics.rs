@@ -1,4 +1,4 @@
-//! [`Statistics`]: the applier's timers and sessions, for the metrics.
+//! [`Statistics`]: the applier's timers, sessions and keys, for the metrics and the replica.
 
 use std::mem;
 
@@ -15,6 +15,8 @@ pub struct Statistics {
     pub removals: Removals,
     /// Number of timer commands that were applied.
     pub timers_fired: u64,
+    /// Whether the idempotency keys are near or above the limit of release 0.1.3.
+    pub has_many_keys: bool,
 }
 
 /// The numbers of sessions that have ended without a request of their clients.
@@ -40,12 +42,18 @@ impl AnyApplier {
         let previous_size = mem::replace(&mut self.reported_sessions, size);
         let removals = mem::replace(&mut self.sessions.removals, Removals::NONE);
         let timers_fired = mem::take(&mut self.timers_fired);
-        let has_changed = size != previous_size || removals != Removals::NONE || timers_fired > 0;
+        let has_many_keys = self.has_many_keys();
+        let had_many_keys = mem::replace(&mut self.reported_many_keys, has_many_keys);
+        let has_changed = has_many_keys != had_many_keys
+            || size != previous_size
+            || removals != Removals::NONE
+            || timers_fired > 0;
         has_changed.then_some(Statistics {
             sessions: size.0,
             session_bytes: size.1,
             removals,
             timers_fired,
+            has_many_keys,
         })
     }
 }

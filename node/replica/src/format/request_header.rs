@@ -3,11 +3,12 @@
 //! ```text
 //!  1 to 3   a `SessionOp`
 //!  5        16 bytes of the key's SHA-256, 12 bytes of the fingerprint's SHA-256
+//!  6        the same, and then a u32: the number of keys at which a new key is refused
 //! ```
 //!
 //! A key and a fingerprint belong to a command with an idempotency key.
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use quorate_consensus_api::{Commands, PayloadError, RecordError, SessionOp};
 use sha2::{Digest, Sha256};
 
@@ -16,8 +17,13 @@ const KEYED: u8 = 5;
 /// Size in bytes of an encoded [`KeyHeader`].
 const KEYED_BYTES: usize = 1 + KeyHeader::BYTES;
 
-// The limit of a command's size leaves room only for a `SessionOp`.
-const _: () = assert!(KEYED_BYTES <= SessionOp::BYTES_MAX);
+/// The first byte of a [`KeyHeader`] that a limit follows. Release 0.1.3 cannot apply it.
+const KEYED_WITH_LIMIT: u8 = 6;
+
+/// The limit of keys for a command that carries none. It is the only limit of release 0.1.3.
+pub(crate) const IMPLIED_KEYS_MAX: u32 = 1_200_000;
+
+const _: () = assert!(SessionOp::BYTES_MAX <= RequestHeader::BYTES_MAX);
 
 /// The hash that stands for an idempotency key.
 pub(crate) type KeyHash = [u8; 16];
@@ -72,29 +78,34 @@ fn hash<const N: usize>(bytes: &[u8]) -> [u8; N] {
 pub enum RequestHeader {
     /// The request belongs to a session.
     Session(SessionOp),
-    /// A command with an idempotency key follows.
-    Keyed(KeyHeader),
+    /// A command with an idempotency key follows. The number is the limit of keys for this command.
+    Keyed(KeyHeader, Option<u32>),
 }
 
 impl RequestHeader {
+    /// Maximum size of an encoded header in bytes.
+    pub(crate) const BYTES_MAX: usize = KEYED_BYTES + size_of::<u32>();
+
     /// Decodes a header from the front of `from`. The remaining bytes are the command.
     #[inline]
     pub fn decode(from: &mut Bytes) -> Result<Self, PayloadError> {
-        let Some((&KEYED, hashes)) = from.split_first() else {
+        let &[kind @ (KEYED | KEYED_WITH_LIMIT), ref hashes @ ..] = &from[..] else {
             return SessionOp::decode(from).map(Self::Session);
         };
         let cut_short = || PayloadError("the key of a command is cut short".to_owned());
         let (&key, rest) = hashes.split_first_chunk().ok_or_else(cut_short)?;
-        let &fingerprint = rest.first_chunk().ok_or_else(cut_short)?;
-        *from = from.slice(KEYED_BYTES..);
-        Ok(Self::Keyed(KeyHeader { key, fingerprint }))
+        let (&fingerprint, mut rest) = rest.split_first_chunk().ok_or_else(cut_short)?;
+        let keys_max = (kind == KEYED_WITH_LIMIT).then(|| rest.try_get_u32_le());
+        let keys_max = keys_max.transpose().map_err(|_| cut_short())?;
+        from.advance(from.len() - rest.len());
+        Ok(Self::Keyed(KeyHeader { key, fingerprint }, keys_max))
     }
 
     /// Returns whether a command of the state machine follows this header.
     pub const fn has_command(&self) -> bool {
         matches!(
             self,
-            Self::Session(SessionOp::Command { .. }) | Self::Keyed(_)
+            Self::Session(SessionOp::Command { .. }) | Self::Keyed(..)
         )
     }
 
@@ -102,8 +113,13 @@ impl RequestHeader {
     pub(crate) fn push(&self, body: &mut BytesMut, command: &[u8]) -> Result<(), RecordError> {
         match self {
             Self::Session(op) => Commands::push_in_session(body, op, command),
-            Self::Keyed(KeyHeader { key, fingerprint }) => {
+            Self::Keyed(KeyHeader { key, fingerprint }, None) => {
                 Commands::push(body, &[&[KEYED][..], key, fingerprint, command].concat())
+            }
+            Self::Keyed(KeyHeader { key, fingerprint }, Some(keys_max)) => {
+                let limit = keys_max.to_le_bytes();
+                let parts = [&[KEYED_WITH_LIMIT][..], key, fingerprint, &limit, command];
+                Commands::push(body, &parts.concat())
             }
         }
     }
@@ -116,16 +132,21 @@ mod tests {
 
     #[test]
     fn keyed_request_matches_golden_bytes_and_rejects_truncation() {
-        let header = RequestHeader::Keyed(KeyHeader::new(b"abc", b""));
-        let request = "05 ba7816bf8f01cfea414140de5dae2223 e3b0c44298fc1c149afbf4c8 78";
-        let mut body = BytesMut::new();
-        header.push(&mut body, b"x").unwrap();
-        assert_eq!(body, hex(&format!("1e000000 {request}")));
-        let mut request = hex(request);
-        for len in 0..KEYED_BYTES {
-            assert!(RequestHeader::decode(&mut request.slice(..len)).is_err());
+        let hashes = "ba7816bf8f01cfea414140de5dae2223 e3b0c44298fc1c149afbf4c8";
+        for (keys_max, len, request) in [
+            (None, "1e", format!("05 {hashes} 78")),
+            (Some(0x0102), "22", format!("06 {hashes} 02010000 78")),
+        ] {
+            let header = RequestHeader::Keyed(KeyHeader::new(b"abc", b""), keys_max);
+            let mut body = BytesMut::new();
+            header.push(&mut body, b"x").unwrap();
+            assert_eq!(body, hex(&format!("{len}000000 {request}")));
+            let mut request = hex(&request);
+            for len in 0..request.len() - 1 {
+                assert!(RequestHeader::decode(&mut request.slice(..len)).is_err());
+            }
+            assert_eq!(RequestHeader::decode(&mut request), Ok(header));
+            assert_eq!(request, "x");
         }
-        assert_eq!(RequestHeader::decode(&mut request), Ok(header));
-        assert_eq!(request, "x");
     }
 }

@@ -11,6 +11,7 @@ mod cluster_age;
 mod command_schemas;
 mod decode_checks;
 mod finalize;
+mod key_limit;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

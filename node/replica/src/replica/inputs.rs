@@ -54,14 +54,23 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.propose_with_header(now, Box::new(RequestHeader::Session(op)), command, ticket);
     }
 
-    /// Queues a session request, or a command with an idempotency key, for proposal.
+    /// Queues a session request, or a command with an idempotency key, for proposal. The command
+    /// gets this node's limit of keys.
     pub fn propose_with_header(
         &mut self,
         now: Time,
-        header: Box<RequestHeader>,
+        mut header: Box<RequestHeader>,
         command: Bytes,
         ticket: P,
     ) {
+        if let RequestHeader::Keyed(_, keys_max) = &mut *header {
+            let versions = &self.members.versions;
+            *keys_max = versions.key_limit(
+                self.requests.has_many_keys,
+                self.engine.membership(),
+                &self.cx,
+            );
+        }
         self.requests
             .proposals
             .push(now, QueuedCommand::InSession(header, command), ticket);
@@ -187,6 +196,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn schema_agreed(&mut self, schema: &Bytes) {
         self.members.versions.agree_on_schema(schema);
         self.store_origin();
+    }
+
+    /// Reports [`Statistics::has_many_keys`](crate::applier::statistics::Statistics::has_many_keys).
+    pub const fn set_many_keys(&mut self, has_many_keys: bool) {
+        self.requests.has_many_keys = has_many_keys;
     }
 
     /// Reports that an entry or a snapshot has the log time `time`.

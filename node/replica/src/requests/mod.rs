@@ -34,6 +34,8 @@ pub(crate) struct Requests<P, R> {
     pub(crate) proposals: Proposals<P>,
     pub(crate) reads: Reads<R>,
     pub(crate) forwarding: Forwarding,
+    /// Whether the idempotency keys are near or above the limit of release 0.1.3.
+    pub(crate) has_many_keys: bool,
     /// Uncommitted proposals below this generation can never commit, so they are retried.
     aborted: GenerationLimit,
     /// Uncommitted proposals below this generation have an unknown outcome.
@@ -82,6 +84,7 @@ impl<P, R> Requests<P, R> {
                 timing.election_timeout_min / 2,
             ),
             forwarding: Forwarding::default(),
+            has_many_keys: false,
             aborted: GenerationLimit::default(),
             forgotten: GenerationLimit::default(),
         }

@@ -6,9 +6,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quorate_consensus_api::{
-    Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, Time,
-};
+use quorate_consensus_api::{Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, Time};
 use quorate_mutation::mutated;
 
 use crate::context::outputs::Tickets;
@@ -273,7 +271,7 @@ impl<P> Queue<P> {
     /// Returns whether any command has an idempotency key.
     pub(crate) fn has_keyed(&self) -> bool {
         self.queued.iter().any(|queued| match &queued.request {
-            QueuedCommand::InSession(header, _) => matches!(**header, RequestHeader::Keyed(_)),
+            QueuedCommand::InSession(header, _) => matches!(**header, RequestHeader::Keyed(..)),
             QueuedCommand::Command(_) | QueuedCommand::Batch(..) => false,
         })
     }
@@ -289,7 +287,7 @@ impl<P> Queue<P> {
         let kind = first.request.kind();
         let (commands, bytes) = self.fitting(kind, bytes_max);
         let session_op_bytes = if kind == EntryKind::Sessions {
-            commands * SessionOp::BYTES_MAX
+            commands * RequestHeader::BYTES_MAX
         } else {
             0
         };
@@ -416,6 +414,8 @@ impl<P> Queue<P> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_consensus_api::SessionOp;
+
     use super::*;
 
     fn command(len: usize) -> QueuedCommand {

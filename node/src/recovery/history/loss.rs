@@ -155,7 +155,7 @@ fn items(entry: &Entry) -> Vec<Item> {
 fn session_item(mut request: Bytes) -> Item {
     let op = match RequestHeader::decode(&mut request) {
         Ok(RequestHeader::Session(op)) => op,
-        Ok(RequestHeader::Keyed(_)) => return Item::KeyedCommand,
+        Ok(RequestHeader::Keyed(..)) => return Item::KeyedCommand,
         Err(_) => return Item::Other,
     };
     match (InternalRequest::decode(op), op) {

@@ -6,6 +6,7 @@ use std::io::Cursor;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use quorate::Raft;
 use quorate_consensus_api::health::ProblemKind;
 use quorate_consensus_api::{GroupId, NodeId};
@@ -208,6 +209,8 @@ impl Outside {
 pub(super) enum Load {
     Nothing,
     Clients,
+    /// No load, and each host allows as many idempotency keys as its ID says.
+    FewKeys,
     /// Not even the deliverers run, until the hosts restart.
     NoDeliverers,
     /// Host 1 runs the mailbox as a single group, until it restarts.
@@ -245,14 +248,25 @@ impl<S: Storage> MailCluster<S> {
                     let builder = S::open(host, &root.join(host.id().to_string()));
                     builder.config(config).hosts(1..=hosts).by_range([""])
                 };
-                let actor = Actor::start(boot, history, fault_state, short_logs(), open).await?;
+                let mut config = short_logs();
+                if load == Load::FewKeys {
+                    config.idempotency_keys_max = boot.process.id().0 as u32;
+                }
+                let actor = Actor::start(boot, history, fault_state, config, open).await?;
                 if load == Load::NoDeliverers && outside.get().booted.insert(actor.process.id()) {
                     return Ok(actor);
                 }
                 let (own, receiver) = (actor.clone(), outside.clone());
                 tokio::spawn(async move {
                     let deliver = |it| receiver.clone().deliver(own.process.clone(), it);
-                    own.partitions.deliver_outbox(deliver).await
+                    if load != Load::Clients || seed.is_multiple_of(2) {
+                        return own.partitions.deliver_outbox(deliver).await;
+                    }
+                    let deliver_all = |batch: Vec<_>| {
+                        assert!((1..=3).contains(&batch.len()));
+                        stream::iter(batch).map(Ok).try_for_each(&deliver)
+                    };
+                    own.partitions.deliver_outbox_batches(3, deliver_all).await
                 });
                 if load == Load::Clients {
                     tokio::spawn(outside.run_client(actor.clone(), hosts));

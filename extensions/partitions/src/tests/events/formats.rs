@@ -56,7 +56,7 @@ fn decoded(bytes: Bytes) -> ShardCommand<Command> {
 fn keyed() -> ShardCommand<Command> {
     let command = Command::Append("m".into(), 1).into_bytes().unwrap();
     let key = key_hashes(&IdempotencyKey::new("key").unwrap(), &command);
-    decoded(keyed_bytes(&key, &command))
+    decoded(keyed_bytes(&key, 1, &command))
 }
 
 /// Returns the commands that give a shard skipped indexes, origins and a key.

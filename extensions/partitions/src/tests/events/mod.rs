@@ -205,7 +205,7 @@ fn acknowledgement_of_client_and_reused_key_are_refused() {
         let key = key_hashes(&IdempotencyKey::new("new").unwrap(), &encoded);
         for (kind, bytes) in [
             (RequestKind::Command, command_bytes(&command).unwrap()),
-            (RequestKind::KeyedCommand, keyed_bytes(&key, &encoded)),
+            (RequestKind::KeyedCommand, keyed_bytes(&key, 1, &encoded)),
         ] {
             let routed = actor.partitions.router().route_encoded(kind, bytes).await;
             assert_eq!(routed, Err(Error::refused(INTERNAL_COMMAND)));
@@ -248,4 +248,24 @@ fn backup_of_client_that_omits_the_keys_is_refused() {
         matches!(&read, Err(Error::Refused { reason }) if reason.contains("upgrade")),
         "{read:?}"
     );
+}
+
+#[test]
+fn new_key_is_refused_at_limit_of_sending_host() {
+    let mut cluster = MailCluster::<Memory>::new(12, 3, Load::FewKeys, Outside::default());
+    cluster.on_last_host(async move |actor| {
+        for (number, expected) in [
+            (1, Ok(false)),
+            (2, Ok(false)),
+            (3, Ok(false)),
+            (4, Err(Error::TooManyKeys)),
+            (1, Ok(true)),
+        ] {
+            let key = IdempotencyKey::new(number.to_string()).unwrap();
+            let command = Command::Append("a".into(), number);
+            let result = actor.partitions.propose_with_key(&key, command).await;
+            assert_eq!(result.map(|it| it.is_replayed), expected);
+        }
+        Ok(())
+    });
 }

@@ -14,7 +14,7 @@ use crate::applier::sessions::read_u64;
 /// Size of a page in bytes.
 pub(super) const PAGE_BYTES: u64 = 4096;
 /// The highest valid position, which leaves room for any sum.
-const POSITION_MAX: u64 = 1 << 62;
+pub(super) const POSITION_MAX: u64 = 1 << 62;
 
 type Page = Arc<[u8; PAGE_BYTES as usize]>;
 
@@ -32,7 +32,7 @@ pub(super) const fn page_numbers(range: &Range<u64>) -> Range<u64> {
 }
 
 /// Returns the offsets in page `number` of the positions in `range`.
-fn offsets_in_page(range: &Range<u64>, number: u64) -> Range<usize> {
+pub(super) fn offsets_in_page(range: &Range<u64>, number: u64) -> Range<usize> {
     let offset = |position: u64| position.saturating_sub(number * PAGE_BYTES).min(PAGE_BYTES);
     offset(range.start) as usize..offset(range.end) as usize
 }

@@ -14,6 +14,7 @@ use std::io::{self, Read, Write};
 use quorate_consensus_api::{Failure, LogTime};
 
 use crate::applier::keys::paged_queue::PagedQueue;
+use crate::applier::keys::use_queue::UseQueue;
 use crate::applier::keys::{KeyQueues, Keys};
 use crate::applier::sessions::{SessionsSnapshot, read_u64};
 use crate::cluster_version::ClusterVersion;
@@ -40,10 +41,9 @@ impl Keys {
 
     /// Reads what [`KeyQueues::write_to`] wrote. The result has the limits of `self`.
     pub fn read_queues(&self, from: &mut dyn Read) -> Result<Self, Failure> {
-        let mut read = || PagedQueue::read_from(from).map_err(damaged_or_unreadable);
         let queues = KeyQueues {
-            uses: read()?,
-            responses: read()?,
+            uses: UseQueue::read_from(from).map_err(damaged_or_unreadable)?,
+            responses: PagedQueue::read_from(from).map_err(damaged_or_unreadable)?,
         };
         Self::from_queues(self.limits, queues).ok_or_else(damaged)
     }

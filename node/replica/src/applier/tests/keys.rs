@@ -26,10 +26,12 @@ const RETENTION_MS: u64 = KEY_RETENTION.as_millis() as u64;
 
 /// Limits under which both queues have several pages, and reuse their records.
 const SMALL: &KeyLimits = &KeyLimits {
-    keys_max: 100,
+    implied_keys_max: 100,
     responses_bytes_max: 3 * 4096,
     response_bytes_max: 5000,
     ring_pages: 4,
+    large_ring_pages: 16,
+    emptied_pages_max: 1,
 };
 
 /// A key, and a command of [`Counter`].
@@ -56,11 +58,16 @@ fn agreed(machine: Counter, limits: &'static KeyLimits) -> Applier<Counter> {
 }
 
 /// Returns the next entry for `applier`.
-fn keyed_entry(applier: &Applier<Counter>, time: u64, commands: &[Keyed]) -> Entry {
+fn keyed_entry(
+    applier: &Applier<Counter>,
+    time: u64,
+    keys_max: Option<u32>,
+    commands: &[Keyed],
+) -> Entry {
     let mut body = BytesMut::new();
     for (key, len) in commands {
         let command = len.into_bytes().unwrap();
-        let header = RequestHeader::Keyed(KeyHeader::new(&key.to_le_bytes(), &command));
+        let header = RequestHeader::Keyed(KeyHeader::new(&key.to_le_bytes(), &command), keys_max);
         header.push(&mut body, &command).unwrap();
     }
     Entry {
@@ -72,7 +79,16 @@ fn keyed_entry(applier: &Applier<Counter>, time: u64, commands: &[Keyed]) -> Ent
 }
 
 fn apply(applier: &mut Applier<Counter>, time: u64, commands: &[Keyed]) -> Vec<KeyedReply> {
-    let entry = keyed_entry(applier, time, commands);
+    apply_with_limit(applier, time, None, commands)
+}
+
+fn apply_with_limit(
+    applier: &mut Applier<Counter>,
+    time: u64,
+    keys_max: Option<u32>,
+    commands: &[Keyed],
+) -> Vec<KeyedReply> {
+    let entry = keyed_entry(applier, time, keys_max, commands);
     let replies = applier.erased_mut().apply_all(&[entry], &|_| true).unwrap();
     let keyed = |reply: BoxedReply| match reply {
         Reply::Answer(mut response) => (*response).take(),
@@ -94,7 +110,8 @@ impl Model {
         self.applied.partition_point(is_expired)..self.applied.len()
     }
 
-    fn apply(&mut self, now: u64, (key, len): Keyed) -> KeyedReply {
+    fn apply(&mut self, now: u64, keys_max: Option<u32>, (key, len): Keyed) -> KeyedReply {
+        let keys_max = keys_max.unwrap_or(SMALL.implied_keys_max) as usize;
         let fits = |len: &u64| *len <= SMALL.response_bytes_max as u64;
         match self.remembered(now).find(|at| self.applied[*at].0 == key) {
             Some(at) if self.applied[at].2 != len => KeyReused,
@@ -104,7 +121,7 @@ impl Model {
                 let is_cached = len == 0 || fits(&len) && is_recent;
                 Replayed(is_cached.then(|| response(at as u64 + 1, len)))
             }
-            None if self.remembered(now).len() == SMALL.keys_max => TooManyKeys,
+            None if self.remembered(now).len() >= keys_max => TooManyKeys,
             None => {
                 self.applied.push((key, now, len));
                 Applied(Some(response(self.applied.len() as u64, len)))
@@ -113,8 +130,8 @@ impl Model {
     }
 }
 
-fn random_command(prng: &mut Prng) -> Keyed {
-    let key = prng.below(150);
+fn random_command(prng: &mut Prng, keys: u64) -> Keyed {
+    let key = prng.below(keys);
     let len = [0, 1, 8, 30, 200, 4096, 5000, 5001][(key % 8) as usize];
     (key, len + u64::from(prng.below(20) == 0))
 }
@@ -158,14 +175,26 @@ fn keys_with_random_retries_restores_and_restarts_match_model() {
                 10 | 11 => now += RETENTION_MS / 4 * prng.below(6) + prng.below(2),
                 _ => {}
             }
-            let commands: Vec<_> = (0..prng.below(12))
-                .map(|_| random_command(&mut prng))
+            // With some seeds, members with different limits propose, and the keys outgrow their ring.
+            let (keys, commands_max, keys_max) = match seed {
+                0..10 => (150, 12, None),
+                _ => (
+                    1500,
+                    40,
+                    [None, Some(20), Some(700), Some(700)][prng.below(4) as usize],
+                ),
+            };
+            let commands: Vec<_> = (0..prng.below(commands_max))
+                .map(|_| random_command(&mut prng, keys))
                 .collect();
-            let expected: Vec<_> = commands.iter().map(|it| model.apply(now, *it)).collect();
+            let expected: Vec<_> = commands
+                .iter()
+                .map(|it| model.apply(now, keys_max, *it))
+                .collect();
             // Log time never decreases, so an earlier timestamp changes nothing.
             let time = now - u64::from(now > 0 && in_memory.log_time().0 == now) * prng.below(2);
             for applier in [&mut in_memory, &mut on_disk] {
-                let replies = apply(applier, time, &commands);
+                let replies = apply_with_limit(applier, time, keys_max, &commands);
                 assert!(replies == expected, "seed {seed}, step {step}");
                 assert_eq!(applier.erased().key_count(), model.remembered(now).len());
                 let index = applier.applied();
@@ -204,6 +233,54 @@ fn transaction_with_many_keys_writes_few_bytes_and_expiry_frees_all() {
         .unwrap();
     assert_eq!(applier.erased().key_count(), 0);
     assert!(stored_bytes() < 3 * 4096);
+}
+
+#[test]
+fn keys_beyond_their_ring_move_no_page_and_are_emptied_in_steps() {
+    let disk = Disk::default();
+    let format = || lock(&disk.0).records[&1][0];
+    let pages = || {
+        let content = lock(&disk.0);
+        let records = content.records.range(0x4000_0000..0x5000_0000);
+        records.filter(|(_, page)| !page.is_empty()).count()
+    };
+    let mut applier = agreed(disk.view(), SMALL);
+    let mut now = 0;
+    // The first round leaves positions that have wrapped around in the ring.
+    for (round, count) in [250, 250, 1280, 1280, 1280].into_iter().enumerate() {
+        let keys: Vec<_> = (0..count).map(|key| (key, 0)).collect();
+        for some in keys.chunks(10) {
+            let replies = apply_with_limit(&mut applier, now, Some(u32::MAX), some);
+            assert!(replies.iter().all(|reply| matches!(reply, Applied(_))));
+            assert!(lock(&disk.0).written_bytes < 3 * 4096);
+        }
+        assert_eq!(format(), if count == 250 { 1 } else { 2 });
+        applier = open(disk.view(), SMALL).unwrap();
+        let replies = apply(&mut applier, now, &keys);
+        assert!(replies.iter().all(|reply| matches!(reply, Replayed(_))));
+        assert!(
+            applier
+                .erased_mut()
+                .take_statistics()
+                .unwrap()
+                .has_many_keys
+        );
+        if count == 1280 {
+            let beyond_large_ring =
+                apply_with_limit(&mut applier, now, Some(u32::MAX), &[(5000, 0)]);
+            assert_eq!(beyond_large_ring, [TooManyKeys]);
+        }
+        now += RETENTION_MS + 1;
+        let before = pages();
+        apply(&mut applier, now, &[]);
+        assert_eq!(applier.erased().key_count(), 0, "round {round}");
+        assert!(count == 250 || pages() == before - 1, "round {round}");
+    }
+    for _ in 0..16 {
+        applier = open(disk.view(), SMALL).unwrap();
+        apply(&mut applier, now, &[]);
+    }
+    assert!(pages() <= 1);
 }
 
 #[test]
@@ -248,7 +325,7 @@ fn key_without_agreement_or_with_persistent_machine_is_refused() {
     };
     let without_level = open(Counter::default(), SMALL).unwrap();
     for mut applier in [without_level, agreed(persistent, SMALL)] {
-        let entry = keyed_entry(&applier, 0, &[(1, 8)]);
+        let entry = keyed_entry(&applier, 0, None, &[(1, 8)]);
         let replies = replies(&mut applier, &entry);
         assert!(matches!(replies[..], [Err(Error::Refused { .. })]));
         assert_eq!(applier.machine().count, 0);
