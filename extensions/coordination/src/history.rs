@@ -126,7 +126,11 @@ impl History {
 
     /// Returns the stored events of each revision from `first` on.
     pub(crate) fn since(&self, first: Revision) -> impl Iterator<Item = (Revision, &EventList)> {
-        (self.count_before(first)..self.changes.len())
-            .map(|at| (self.revision_at(at), &self.changes[at]))
+        (self.count_before(first)..self.changes.len()).map(|at| self.get(at))
+    }
+
+    /// Returns the revision and the events at the position `at`, which must be stored.
+    pub(crate) fn get(&self, at: usize) -> (Revision, &EventList) {
+        (self.revision_at(at), &self.changes[at])
     }
 }

@@ -14,6 +14,7 @@ use crate::history::History;
 use crate::key_range::KeyRange;
 use crate::mutation::mutated;
 use crate::revision::Revision;
+use crate::watch::history_index::HistoryIndex;
 use crate::watch::index::{WatchId, WatchIndex};
 
 /// A revision with its events.
@@ -49,11 +50,23 @@ pub(super) struct State {
     pub(super) compacted: Revision,
     /// A copy of the store's history.
     pub(super) changes: History,
+    /// The index of the uncompacted part of `changes`.
+    pub(super) changes_index: HistoryIndex,
+    /// Number of times that a restore has replaced `changes`.
+    pub(super) restores: u64,
     /// Whether `changes` is empty because a snapshot is being restored.
     pub(super) is_suspended: bool,
     index: WatchIndex,
     inboxes: HashMap<WatchId, Arc<Inbox>, BuildHasherDefault<IdHasher>>,
     last_id: WatchId,
+}
+
+impl State {
+    fn replace_changes(&mut self, changes: History) {
+        self.changes = changes;
+        self.changes_index = HistoryIndex::default();
+        self.restores += 1;
+    }
 }
 
 /// A fast hasher for watch IDs, which are looked up for each change. The dispatcher assigns the
@@ -103,7 +116,10 @@ impl Dispatcher {
     /// Dispatches the revisions that `contents` has gained since the last call.
     pub(crate) fn dispatch(&self, contents: &Contents) {
         let mut state = self.state();
-        state.compacted = contents.compacted();
+        if state.compacted != contents.compacted() {
+            state.compacted = contents.compacted();
+            state.changes_index.compact(contents.compacted());
+        }
         for (revision, events) in contents.changes_from(state.revision.next()) {
             for id in state.index.matching(events) {
                 if let Some(inbox) = state.inboxes.get(&id) {
@@ -126,7 +142,7 @@ impl Dispatcher {
     pub(crate) fn suspend(&self) {
         let mut state = self.state();
         state.is_suspended = true;
-        state.changes = History::default();
+        state.replace_changes(History::default());
     }
 
     /// Switches to the history of a restored snapshot. Each watch catches up from its current
@@ -135,7 +151,7 @@ impl Dispatcher {
         let mut state = self.state();
         let next = state.revision.next();
         state.is_suspended = false;
-        state.changes = contents.history().clone();
+        state.replace_changes(contents.history().clone());
         state.revision = contents.revision();
         state.compacted = contents.compacted();
         if mutated("watch/snapshot-skipped") {

@@ -1,6 +1,7 @@
 //! [`Watches`]: change notifications. *Patterns of Distributed Systems*, "State Watch".
 
 pub(crate) mod dispatcher;
+mod history_index;
 mod index;
 #[cfg(test)]
 mod tests;
@@ -22,11 +23,6 @@ use crate::revision::Revision;
 use crate::watch::dispatcher::{Dispatcher, Inbox, RevisionEvents};
 use crate::watch::index::WatchId;
 use crate::watch::unread::UnreadChanges;
-
-/// Maximum number of matching revisions that a watch reads from the history per batch.
-const READ_MAX: usize = if cfg!(test) { 2 } else { 1000 };
-/// Maximum number of revisions that a watch scans per batch before it yields to other tasks.
-const SCANNED_MAX: usize = if cfg!(test) { 5 } else { 10_000 };
 
 /// A handle for watching the changes that a node applies to a [`Store`](crate::Store). Get the
 /// handle before moving the store into the node:
@@ -222,10 +218,13 @@ impl Watch {
             return Poll::Pending;
         }
         let changes = state.changes.clone();
+        let mut index = state.changes_index.clone();
+        let restores = state.restores;
         let newest = state.revision;
         // The watch has seen the revision before `first`.
         let gap_end = changes.end_of_gap(first.prev());
-        let compacted = state.compacted.max(gap_end.unwrap_or_default());
+        let oldest = state.compacted;
+        let compacted = oldest.max(gap_end.unwrap_or_default());
         drop(state);
         let mut is_gone = first < compacted;
         is_gone &= !mutated("watch/compaction-unnoticed");
@@ -238,20 +237,17 @@ impl Watch {
                 compacted,
             }));
         }
-        let mut found = Vec::new();
-        let mut read_upto = newest;
-        for (scanned, (revision, events)) in (1..).zip(changes.since(first)) {
-            if events.touches(&self.range) {
-                found.push((revision, events.clone()));
-            }
-            if found.len() == READ_MAX || scanned == SCANNED_MAX {
-                read_upto = revision;
-                break;
-            }
-        }
+        let batch = index.read(&changes, oldest, &self.range, first.max(oldest));
+        let read_upto = batch.next.map_or(newest, Revision::prev);
         // Hold the dispatcher's lock, so that no revision is lost between the history and the
         // queue.
-        let state = self.dispatcher.state();
+        let mut state = self.dispatcher.state();
+        if state.restores == restores {
+            let compacted = state.compacted;
+            for segment in batch.sorted {
+                state.changes_index.insert(segment, compacted);
+            }
+        }
         let mut pending = lock(&self.inbox.pending);
         pending.behind_from = if read_upto < state.revision {
             Some(read_upto.next())
@@ -261,7 +257,7 @@ impl Watch {
         if mutated("watch/history-read-twice") {
             pending.behind_from = pending.behind_from.map(Revision::prev);
         }
-        Poll::Ready(Ok(found))
+        Poll::Ready(Ok(batch.found))
     }
 }
 

@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use quorate_consensus_api::{ApplyContext, Index, LogTime, Snapshot, StateMachine};
 
 use super::*;
+use crate::watch::history_index::HistoryIndex;
 use crate::{Command, Delete, Put, Store, Transaction};
 
 #[derive(Clone, Debug)]
@@ -249,4 +250,54 @@ fn large_delete_reaches_exactly_the_watches_of_its_keys() {
             *count
         );
     }
+}
+
+#[test]
+fn lagging_watches_sort_history_once_and_then_visit_few_events() {
+    const KEYS: u64 = 10 * 2048;
+    let key = |number: u64| (number * 7919 % KEYS).to_string();
+    let mut store = Store::default();
+    for number in 0..KEYS {
+        let put = Transaction::new().then(Put::new(key(number), ""));
+        apply(&mut store, 1, Command::Transaction(put));
+    }
+    let mut index = HistoryIndex::<2048>::default();
+    let mut visited_events = |number, first| {
+        let range = KeyRange::key(key(number));
+        let mut next = Some(Revision(first));
+        let mut found = Vec::new();
+        let mut visited = 0;
+        while let Some(first) = next {
+            let batch = index.read(store.contents().history(), Revision::ZERO, &range, first);
+            found.extend(batch.found.iter().map(|(revision, _)| *revision));
+            visited += batch.visited as u64;
+            next = batch.next;
+        }
+        assert_eq!(found, [Revision(number + 2)]);
+        visited
+    };
+    // A watch that lags only a little sorts nothing.
+    assert_eq!(visited_events(KEYS - 1, KEYS), 2);
+    assert!(visited_events(5, 2) <= KEYS + 250);
+    for number in [0, 9000, KEYS - 1] {
+        assert!(visited_events(number, 2) <= 250);
+    }
+}
+
+#[test]
+fn segments_are_shared_until_they_are_compacted() {
+    let mut store = Store::default();
+    for _ in 0..20 {
+        let put = Transaction::new().then(Put::new("a", ""));
+        apply(&mut store, 1, Command::Transaction(put));
+    }
+    let watches = store.watches();
+    let segments = || format!("{watches:?}").matches("Segment {").count();
+    let mut watch = watches.watch("b", Some(Revision::FIRST));
+    while watch.progress().is_none() {
+        assert!(watch.next().now_or_never().is_none());
+    }
+    assert_eq!(segments(), 5);
+    apply(&mut store, 2, Command::Compact(Revision(9)));
+    assert_eq!(segments(), 2);
 }

@@ -3,6 +3,7 @@
 mod lease_timer;
 mod leases;
 mod model;
+mod paging;
 mod restores;
 mod versions;
 

@@ -4,17 +4,19 @@
 //! commands *reclaim* their memory. An *accounted size* includes a fixed overhead for each record,
 //! and is equal on all replicas.
 
-use std::ops::Bound::{Excluded, Included, Unbounded};
+mod version_tree;
+
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 
+use crate::contents::version_tree::{NEVER, Position, Version, VersionTree};
 use crate::event::Event;
 use crate::event_list::EventList;
 use crate::history::{Gap, History};
-use crate::key_range::{End, KeyRange};
+use crate::key_range::KeyRange;
 use crate::key_value::KeyValue;
 use crate::lease_id::LeaseId;
 use crate::range_query::{Detail, RangeAnswer, RangeQuery, Selection};
@@ -31,12 +33,16 @@ pub struct Contents {
     revision: Revision,
     /// The oldest revision that can be read.
     compacted: Revision,
-    /// The current pair of each key.
-    keys: OrdMap<Bytes, Arc<KeyValue>>,
+    /// The current pair of each key. It counts from the creation of the key.
+    keys: VersionTree,
     history: History,
     /// The previous value of a key, by key and by the revision that replaced or deleted it. A
-    /// creation needs no entry: the key's own `mod_revision` identifies it.
-    replaced: OrdMap<(Bytes, Revision), Arc<KeyValue>>,
+    /// creation needs no entry: the key's own `mod_revision` identifies it. Only a deleted value
+    /// counts, from the creation of its key, so that overwrites do not slow a count down.
+    replaced: VersionTree,
+    /// Whether an imported pair was put before its `create_revision`, so that the trees may count
+    /// wrongly.
+    has_misdated_creation: bool,
     /// Number of events of the oldest revision in `history` that were already removed from
     /// `replaced`.
     reclaimed: usize,
@@ -61,9 +67,10 @@ impl Default for Contents {
         Self {
             revision: Revision::FIRST,
             compacted: Revision::ZERO,
-            keys: OrdMap::new(),
+            keys: VersionTree::default(),
             history: History::default(),
-            replaced: OrdMap::new(),
+            replaced: VersionTree::default(),
+            has_misdated_creation: false,
             reclaimed: 0,
             live_bytes: 0,
             history_bytes: 0,
@@ -89,7 +96,7 @@ impl Contents {
     }
 
     /// Returns the number of current keys.
-    pub fn key_count(&self) -> usize {
+    pub const fn key_count(&self) -> usize {
         self.keys.len()
     }
 
@@ -131,7 +138,8 @@ impl Contents {
 
     /// Returns the current value and metadata of `key`.
     pub fn get(&self, key: &[u8]) -> Option<&Arc<KeyValue>> {
-        self.keys.get(key)
+        let version = self.keys.first_from((key, NEVER))?;
+        (version.key == key).then_some(&version.pair)
     }
 
     /// Executes a range query.
@@ -164,6 +172,9 @@ impl Contents {
     /// scanning more than `keys_max` keys. The caller can then repeat the query off the
     /// latency-critical path.
     ///
+    /// A query in key order scans only up to its limit. For the count, it also visits the keys of
+    /// its range that were created or deleted after its revision.
+    ///
     /// # Errors
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
     pub fn select(&self, query: &RangeQuery, keys_max: u64) -> Result<Option<Selection>, Refusal> {
@@ -172,37 +183,40 @@ impl Contents {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });
         // In key order, `limit` pairs suffice, plus 1 to detect `has_more`.
-        let collect_max = if query.order.is_none() {
-            limit.saturating_add(1)
-        } else {
-            usize::MAX
+        let collect_max = match query.detail {
+            Detail::Count => 0,
+            _ if query.order.is_none() => limit.saturating_add(1),
+            _ => usize::MAX,
         };
+        let revision = query.revision.unwrap_or(self.revision);
         let mut scanned = 0;
         let mut count = 0;
         let mut pairs = Vec::new();
-        let visited = self.visit_while(
-            &query.range,
-            query.revision.unwrap_or(self.revision),
-            |pair| {
-                scanned += 1;
-                if let Some(pair) = pair {
-                    count += 1;
-                    if query.detail != Detail::Count
-                        && pairs.len() < collect_max
-                        && query.includes(pair)
-                    {
-                        pairs.push(pair.clone());
-                    }
+        let visited = self.visit_while(&query.range, revision, |pair| {
+            if pairs.len() == collect_max && !self.has_misdated_creation {
+                return Break(());
+            }
+            scanned += 1;
+            if let Some(pair) = pair {
+                count += 1;
+                if pairs.len() < collect_max && query.includes(pair) {
+                    pairs.push(pair.clone());
                 }
-                if scanned > keys_max {
-                    Break(())
-                } else {
-                    Continue(())
-                }
-            },
-        );
-        if visited.is_break() {
+            }
+            if scanned > keys_max {
+                Break(())
+            } else {
+                Continue(())
+            }
+        });
+        if scanned > keys_max {
             return Ok(None);
+        }
+        if visited.is_break() {
+            let Some(all) = self.count(&query.range, revision, keys_max) else {
+                return Ok(None);
+            };
+            count = all;
         }
         if query.order.is_some() {
             pairs.sort_by(|one, other| query.compare(one, other));
@@ -215,6 +229,18 @@ impl Contents {
             has_more,
             count,
         }))
+    }
+
+    /// Returns the number of keys in `range` at `revision`, or `None` after visiting more than
+    /// `visits_max` keys and subtrees.
+    fn count(&self, range: &KeyRange, revision: Revision, visits_max: u64) -> Option<u64> {
+        let mut visits_left = visits_max;
+        if revision >= self.revision {
+            // The uncommitted writes of a transaction count too.
+            return self.keys.count(range, NEVER.prev(), &mut visits_left);
+        }
+        let remaining = self.keys.count(range, revision, &mut visits_left)?;
+        Some(remaining + self.replaced.count(range, revision, &mut visits_left)?)
     }
 
     /// Returns the first page of a range query, and whether more keys follow. The page ends once it
@@ -315,61 +341,63 @@ impl Contents {
         revision: Revision,
         mut each: impl FnMut(Option<&Arc<KeyValue>>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        if range.is_empty() {
-            return Continue(());
-        }
-        let mut live = self
-            .keys
-            .range::<_, [u8]>(range.bounds())
-            .map(|(_, pair)| pair)
-            .peekable();
         if revision >= self.revision {
-            return live.try_for_each(|pair| each(Some(pair)));
+            return self.keys.visit_while(range, |now| each(Some(&now.pair)));
         }
-        // Merge the replaced and deleted keys with the current keys, in key order.
-        let mut changed = self.changed_from(Included((range.start.clone(), Revision::ZERO)), range);
+        // Merge the deleted keys with the current keys, in key order.
+        let mut changed = self.changed_from((&range.start, Revision::ZERO), range);
+        self.keys.visit_while(range, |now| {
+            while let Some(key) = changed.filter(|key| **key <= now.key) {
+                if *key != now.key {
+                    self.visit_deleted(key, revision, &mut each)?;
+                }
+                changed = self.changed_from((key, NEVER), range);
+            }
+            let then = if_put_by(&now.pair, revision).or_else(|| {
+                let before = self.replaced_from(&now.key, revision.next())?;
+                if_put_by(before, revision)
+            });
+            each(then)
+        })?;
         while let Some(key) = changed {
-            while let Some(unchanged) = live.next_if(|pair| pair.key < key) {
-                each(if_put_by(unchanged, revision))?;
-            }
-            let now = live.next_if(|pair| pair.key == key);
-            match self.replaced_from(&key, revision.next()).or(now) {
-                Some(pair) => each(if_put_by(pair, revision))?,
-                // Transactions count scanned keys. Skip keys from before the compaction, because
-                // replicas reclaim those at different times.
-                None if self.replaced_from(&key, self.compacted).is_some() => each(None)?,
-                None => {}
-            }
-            changed = self.changed_from(Excluded((key, Revision(u64::MAX))), range);
+            self.visit_deleted(key, revision, &mut each)?;
+            changed = self.changed_from((key, NEVER), range);
         }
-        live.try_for_each(|pair| each(if_put_by(pair, revision)))
+        Continue(())
+    }
+
+    /// Calls `each` for a `key` that does not exist now, as [`visit_while`](Self::visit_while) does.
+    fn visit_deleted(
+        &self,
+        key: &[u8],
+        revision: Revision,
+        each: &mut impl FnMut(Option<&Arc<KeyValue>>) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        match self.replaced_from(key, revision.next()) {
+            Some(pair) => each(if_put_by(pair, revision)),
+            // Transactions count scanned keys. Skip keys from before the compaction, because
+            // replicas reclaim those at different times.
+            None if self.replaced_from(key, self.compacted).is_some() => each(None),
+            None => Continue(()),
+        }
     }
 
     /// Returns the first key of `range`, starting at `from`, that has an entry in `replaced`.
-    fn changed_from(
-        &self,
-        from: std::ops::Bound<(Bytes, Revision)>,
-        range: &KeyRange,
-    ) -> Option<Bytes> {
-        let ((key, _), _) = self.replaced.range((from, Unbounded)).next()?;
-        let is_within = match &range.end {
-            End::Start => *key == range.start,
-            End::Before(end) => key < end,
-            End::Open => true,
-        };
-        is_within.then(|| key.clone())
+    fn changed_from(&self, from: Position<'_>, range: &KeyRange) -> Option<&Bytes> {
+        let key = &self.replaced.first_from(from)?.key;
+        range.contains(key).then_some(key)
     }
 
     /// Returns the value that `key` had before its first replacement or deletion at or after
     /// revision `first`.
-    fn replaced_from(&self, key: &Bytes, first: Revision) -> Option<&Arc<KeyValue>> {
-        let ((found, _), before) = self.replaced.range((key.clone(), first)..).next()?;
-        (found == key).then_some(before)
+    fn replaced_from(&self, key: &[u8], first: Revision) -> Option<&Arc<KeyValue>> {
+        let before = self.replaced.first_from((key, first))?;
+        (before.key == key).then_some(&before.pair)
     }
 
     /// Returns the number of entries in `replaced`.
     #[cfg(test)]
-    pub(crate) fn replaced_count(&self) -> usize {
+    pub(crate) const fn replaced_count(&self) -> usize {
         self.replaced.len()
     }
 
@@ -401,7 +429,7 @@ impl Contents {
         content: impl FnOnce(Option<&KeyValue>) -> (Bytes, Option<LeaseId>),
     ) -> Event {
         let mod_revision = self.revision.next();
-        let Some(current) = self.keys.get_mut(key) else {
+        let Some(current) = self.keys.pair_mut((key, NEVER)) else {
             let (value, lease) = content(None);
             let key = key.clone();
             let now = KeyValue {
@@ -443,7 +471,7 @@ impl Contents {
 
     /// Deletes `key`. Returns `None` if the key does not exist.
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<Event> {
-        let before = self.keys.remove(key)?;
+        let before = self.keys.remove((key, NEVER))?.pair;
         self.remove_from_totals(&before);
         let mod_revision = self.revision.next();
         let now = Arc::new(KeyValue {
@@ -470,13 +498,35 @@ impl Contents {
         // before the revision.
         for event in events.iter().rev() {
             if let Some(before) = &event.before {
-                self.replaced
-                    .insert((before.key.clone(), self.revision), before.clone());
+                self.record_replaced(before, event.is_delete);
             }
             self.history_bytes += event.bytes_before();
             self.events_size_bytes += event.size_bytes();
         }
         self.history.push(self.revision, events.into());
+    }
+
+    /// Records that the current revision has replaced or deleted `before`. Overrides the value from
+    /// an earlier call for the same key and revision.
+    fn record_replaced(&mut self, before: &Arc<KeyValue>, is_delete: bool) {
+        let end = self.revision;
+        let version = |counts_from| Version {
+            key: before.key.clone(),
+            counts_from,
+            end,
+            pair: before.clone(),
+        };
+        let counts_from = if is_delete {
+            before.create_revision
+        } else {
+            end
+        };
+        // A revision may overwrite a key, and then delete it.
+        if let Some(overridden) = self.replaced.insert(version(counts_from))
+            && overridden.counts_from < counts_from
+        {
+            self.replaced.insert(version(overridden.counts_from));
+        }
     }
 
     /// Makes revisions below `revision` unreadable. [`reclaim`](Self::reclaim) frees their memory
@@ -513,7 +563,7 @@ impl Contents {
         for event in events.iter_mut().filter(|event| is_freed(event)) {
             let size_bytes = event.size_bytes();
             self.history_bytes -= event.bytes_before();
-            self.replaced.remove(&(event.now.key.clone(), revision));
+            self.replaced.remove((&event.now.key, revision));
             event.before = None;
             *uncounted_bytes += size_bytes - event.size_bytes();
         }
@@ -535,7 +585,7 @@ impl Contents {
             let events = events.clone();
             let end = events.len().min(self.reclaimed + left);
             for event in &events[self.reclaimed..end] {
-                self.replaced.remove(&(event.now.key.clone(), revision));
+                self.replaced.remove((&event.now.key, revision));
                 self.history_bytes -= event.bytes_before();
             }
             left -= end - self.reclaimed;
@@ -555,8 +605,15 @@ impl Contents {
     /// Inserts `pair` unchanged and without an event, for restores and imports.
     pub(crate) fn insert_verbatim(&mut self, pair: Arc<KeyValue>) {
         self.add_to_totals(&pair);
-        if let Some(before) = self.keys.insert(pair.key.clone(), pair) {
-            self.remove_from_totals(&before);
+        self.has_misdated_creation |= pair.create_revision > pair.mod_revision;
+        let version = Version {
+            key: pair.key.clone(),
+            counts_from: pair.create_revision,
+            end: NEVER,
+            pair,
+        };
+        if let Some(before) = self.keys.insert(version) {
+            self.remove_from_totals(&before.pair);
         }
     }
 
