@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use quorate::Node;
 use quorate::local::MemoryLog;
 use quorate_tests::faulty_log::{DiskFaults, FaultyLog};
-use quorate_tests::selected;
+use quorate_tests::selected::{self, Needs, can_take};
 use quorate_tests::thin_network::ThinNetwork;
 use tokio::time::sleep;
 
@@ -125,4 +125,29 @@ async fn large_entry_that_waits_for_disk_is_not_sent_again() {
     set_hung(false);
     assert_eq!(write.await.unwrap(), Ok(()));
     assert!((1_000_000..2_000_000).contains(&received), "{received}");
+}
+
+/// The commands fill the window, so the last ones share large frames. The peers need more than an
+/// election timeout for the small frames before those.
+#[tokio::test(start_paused = true)]
+async fn backlog_of_small_commands_on_thin_link_is_sent_once() {
+    const BYTES: usize = 16 << 10;
+    const COUNT: usize = 700;
+    let test = "backlog_of_small_commands_on_thin_link_is_sent_once";
+    if !can_take(test, Needs::Leader) {
+        return;
+    }
+    let network = ThinNetwork::new(3, 24);
+    let nodes = cluster(&network).await;
+    let before = network.bytes_received(3);
+    let mut writes = Vec::new();
+    for _ in 0..COUNT {
+        let write = tokio::spawn(nodes[0].propose(command(BYTES)));
+        writes.push(write.map(Result::unwrap));
+        sleep(Duration::from_millis(1)).await;
+    }
+    try_join_all(writes).await.unwrap();
+    sleep(Duration::from_secs(10)).await;
+    let received = network.bytes_received(3) - before;
+    assert!(received < COUNT * BYTES * 105 / 100, "{received} bytes");
 }

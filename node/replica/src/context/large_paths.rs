@@ -12,8 +12,9 @@
 //!      └──────────────────────────────── probe acknowledged ───────────────────────────────────┘
 //! ```
 //!
-//! Frames are held while a path opens or closes, for at most `election_timeout_min`. The wait ends
-//! earlier if the held entries exceed `inflight_bytes_max`.
+//! Frames are held while a path opens or closes, until the peer has acknowledged no further entry
+//! for `election_timeout_min`. The wait ends earlier if the held entries exceed
+//! `inflight_bytes_max`.
 
 #[cfg(test)]
 mod tests;
@@ -45,6 +46,8 @@ struct Path {
     /// The lowest number of a probe whose acknowledgement allows the next stage. `None` once that
     /// acknowledgement has arrived.
     awaited_probe: Option<u64>,
+    /// The peer's match index at the last probe, if this member leads.
+    matched: Index,
     /// The time of the next probe.
     probe_at: Time,
     /// The frames that wait for the next stage, in order.
@@ -159,6 +162,7 @@ impl LargePaths {
                     stage: Stage::Opening,
                     until: now + config.election_timeout_min,
                     awaited_probe: Some(next_probe),
+                    matched: Index::ZERO,
                     probe_at: now,
                     held: Vec::new(),
                     held_bytes: 0,
@@ -229,6 +233,26 @@ impl LargePaths {
     pub(crate) fn next_due(&self, now: Time) -> Option<NodeId> {
         let path = self.paths.iter().find(|path| path.probe_at <= now)?;
         Some(path.peer)
+    }
+
+    /// Records that `peer` has stored the log up to `matched`, and keeps holding frames while that
+    /// index advances. A thin link may need many timeouts for the entries on the previous path. The
+    /// peer would reject the frames that overtake them, and the engine would send both again.
+    pub(crate) fn record_matched(
+        &mut self,
+        now: Time,
+        config: &NodeConfig,
+        peer: NodeId,
+        matched: Index,
+    ) {
+        let Some(path) = self.path_mut(peer) else {
+            return;
+        };
+        let is_waiting = path.stage != Stage::Open && path.held_bytes <= config.inflight_bytes_max;
+        if is_waiting && matched > path.matched {
+            path.until = now + config.election_timeout_min;
+        }
+        path.matched = path.matched.max(matched);
     }
 
     /// Ends the stage of the path to `peer` if its time is over. Returns the probe to send behind

@@ -12,7 +12,7 @@
 
 mod transit;
 
-use quorate_consensus_api::{Engine, Membership, NodeId, WriteSeq};
+use quorate_consensus_api::{Engine, NodeId, WriteSeq};
 
 use crate::context::{Activity, Context};
 use crate::large_frames::transit::EntriesInTransit;
@@ -53,7 +53,7 @@ impl LargeFrames {
             self.acknowledge_probes(log, cx);
         }
         if cx.now >= cx.large_paths.deadline() {
-            probe_paths(engine.membership(), cx);
+            probe_paths(engine, cx);
         }
         if !E::CAPABILITIES.leader {
             self.transit.advance(engine, requests, cx);
@@ -83,10 +83,16 @@ impl LargeFrames {
 
 /// Probes the paths that are due.
 #[cold]
-fn probe_paths(effective: &Membership, cx: &mut Context) {
+fn probe_paths(engine: &impl Engine, cx: &mut Context) {
+    let mut peers = Vec::new();
+    engine.progress(&mut peers);
+    for progress in peers {
+        cx.large_paths
+            .record_matched(cx.now, &cx.config, progress.peer, progress.matched);
+    }
     while let Some(peer) = cx.large_paths.next_due(cx.now) {
         // Probes to a peer that never responds must end.
-        if cx.activity == Activity::Quiescent || !effective.contains(peer) {
+        if cx.activity == Activity::Quiescent || !engine.membership().contains(peer) {
             cx.large_paths.close(peer, &mut cx.frames);
             continue;
         }

@@ -57,6 +57,18 @@ impl Sender {
         self.paths.tick(self.now, &self.config, PEER, &mut self.out)
     }
 
+    /// Ticks for 5 election timeouts, in which the peer keeps storing further entries.
+    fn tick_while_entries_arrive(&mut self) {
+        let end = self.now + 5 * self.config.election_timeout_min;
+        let mut matched = Index::ZERO;
+        while self.now < end {
+            matched = matched.next();
+            self.paths
+                .record_matched(self.now, &self.config, PEER, matched);
+            self.tick();
+        }
+    }
+
     fn acknowledge(&mut self, number: u64) {
         self.paths
             .acknowledged(self.now, &self.config, PEER, number, &mut self.out);
@@ -179,4 +191,27 @@ fn closed_path_has_nothing_in_transit() {
     let mut sender = Sender::with_open_path();
     sender.paths.close(PEER, &mut sender.out);
     assert!(!sender.paths.is_in_transit(PEER, Index(1)));
+}
+
+#[test]
+fn frames_are_held_while_previous_path_delivers_entries() {
+    let mut opening = Sender::default();
+    opening.send(2, LARGE);
+    let mut closing = Sender::with_open_path();
+    closing.acknowledge(2);
+    closing.tick();
+    closing.send(2, 10);
+    for (mut sender, uses_large_path) in [(opening, true), (closing, false)] {
+        sender.tick_while_entries_arrive();
+        assert_eq!(sender.sent(), []);
+        let end = sender.now + sender.config.election_timeout_min;
+        while sender.out.is_empty() {
+            assert!(sender.now < end, "the wait ends without further entries");
+            sender
+                .paths
+                .record_matched(sender.now, &sender.config, PEER, Index(1));
+            sender.tick();
+        }
+        assert_eq!(sender.sent(), [(2, uses_large_path)]);
+    }
 }
