@@ -3,7 +3,10 @@
 //! Some errors make SQLite roll back the outer transaction: `ON CONFLICT ROLLBACK`,
 //! `RAISE(ROLLBACK)`, and a write that exceeds its steps. The batch then runs its earlier changes
 //! again. They are deterministic, so the responses that were computed for them stay right.
+//!
+//! Rejections are written as late as possible, so that no such error repeats the earlier ones.
 
+use std::mem;
 use std::sync::MutexGuard;
 
 use quorate::changes::ChangePosition;
@@ -14,11 +17,16 @@ use rusqlite::{CachedStatement, ErrorCode, params_from_iter};
 use crate::guard::{Guarded, StatementError};
 use crate::{Outcome, Rows, Statement, Value};
 
+/// Maximum number of rejected commands whose positions are kept for the change feed.
+const REJECTED_MAX: i64 = 100_000;
+
 /// An open write transaction. Dropping it rolls it back.
 pub(crate) struct Batch<'a> {
     writer: MutexGuard<'a, Guarded>,
     /// The changes so far.
     redo: Vec<Change>,
+    /// The rejected commands that are not in `quorate_rejected` yet.
+    rejected: Vec<ChangePosition>,
     /// Whether SQLite may write changed pages to disk before the commit.
     may_spill: bool,
     /// The position of the last command.
@@ -36,6 +44,7 @@ impl<'a> Batch<'a> {
         let batch = Self {
             writer,
             redo: Vec::new(),
+            rejected: Vec::new(),
             may_spill: true,
             last_position: None,
         };
@@ -66,12 +75,34 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
+    /// Records that the command at `position` was rejected.
+    pub(crate) fn reject(&mut self, position: ChangePosition) {
+        self.rejected.push(position);
+    }
+
+    fn write_rejected(&mut self) -> rusqlite::Result<()> {
+        if self.rejected.is_empty() {
+            return Ok(());
+        }
+        for at in mem::take(&mut self.rejected) {
+            self.execute(
+                "REPLACE INTO quorate_rejected (log_index, log_offset) VALUES (?, ?)",
+                [at.index.0.cast_signed().into(), i64::from(at.offset).into()],
+            )?;
+        }
+        let trim = "DELETE FROM quorate_rejected WHERE number <= (SELECT max(number) FROM quorate_rejected) - ?";
+        self.execute(trim, [REJECTED_MAX.into()])
+    }
+
     /// Runs a client's transaction. The outer error is local to this member.
     pub(crate) fn transact(
         &mut self,
         now: LogTime,
         statements: Vec<Statement>,
     ) -> Result<Outcome, DiskError> {
+        if !self.rejected.is_empty() && self.writer.may_read_rejected(&statements) {
+            self.write_rejected()?;
+        }
         match self.in_savepoint(now, &statements) {
             Ok(rows) => {
                 self.redo.push(Change::Client(now, statements));
@@ -94,7 +125,8 @@ impl<'a> Batch<'a> {
         }
     }
 
-    pub(crate) fn commit(self) -> Result<(), DiskError> {
+    pub(crate) fn commit(mut self) -> Result<(), DiskError> {
+        self.write_rejected()?;
         if let Some(position) = self.last_position {
             self.run(
                 "REPLACE INTO quorate_feed VALUES (0, ?)",
@@ -162,5 +194,71 @@ impl Drop for Batch<'_> {
     fn drop(&mut self) {
         // A batch ends without a commit only after an error, which stops the member.
         drop(self.writer.rollback_if_open());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate::ApplyContext;
+    use quorate::machine::Index;
+
+    use super::*;
+    use crate::{Command, Sqlite};
+
+    /// Applies each of `sql` as a transaction of one batch. Returns the outcomes, and the number of
+    /// rows that SQLite has written, including those that were rolled back.
+    fn apply(sql: impl IntoIterator<Item = &'static str>) -> (Vec<Outcome>, u64) {
+        let directory = tempfile::tempdir().unwrap();
+        let sqlite = Sqlite::open(directory.path()).unwrap();
+        let mut batch = sqlite.begin().unwrap();
+        let mut outcomes = Vec::new();
+        for (offset, sql) in (0..).zip(sql) {
+            let at = ApplyContext {
+                index: Index(1),
+                offset,
+                time: LogTime::ZERO,
+            };
+            let command = Command::Transaction(vec![Statement::new(sql)]);
+            outcomes.push(command.apply(&mut batch, at).unwrap());
+        }
+        batch.commit().unwrap();
+        let written = sqlite.writer().unwrap().total_changes();
+        (outcomes, written)
+    }
+
+    #[test]
+    fn rollbacks_give_outcomes_and_writes_of_aborts() {
+        let failures = |table| {
+            apply(
+                [table]
+                    .into_iter()
+                    .chain(["INSERT INTO t VALUES (NULL)"; 100]),
+            )
+        };
+        assert_eq!(
+            failures("CREATE TABLE t (a NOT NULL ON CONFLICT ROLLBACK)"),
+            failures("CREATE TABLE t (a NOT NULL ON CONFLICT ABORT)")
+        );
+        let mixed = |failure| {
+            let pairs = [["INSERT INTO t VALUES (1)", failure]; 100];
+            let table = ["CREATE TABLE t (a NOT NULL)"];
+            apply(table.into_iter().chain(pairs.into_iter().flatten()))
+        };
+        let aborts = mixed("INSERT OR ABORT INTO t VALUES (NULL)");
+        assert_eq!(mixed("INSERT OR ROLLBACK INTO t VALUES (NULL)"), aborts);
+        assert_eq!(mixed(" update\nor  rollback t SET a = NULL"), aborts);
+    }
+
+    #[test]
+    fn transaction_sees_earlier_rejections_of_its_batch() {
+        let (outcomes, _) = apply([
+            "invalid",
+            "SELECT count(*) FROM Quorate_Rejected",
+            "CREATE VIEW v AS SELECT * FROM QUORATE_REJECTED",
+            "invalid",
+            "SELECT count(*) FROM v",
+        ]);
+        let count = |at: usize| outcomes[at].as_ref().unwrap()[0].rows[0][0].clone();
+        assert_eq!([count(1), count(4)], [1.into(), 2.into()]);
     }
 }

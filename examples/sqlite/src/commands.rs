@@ -32,9 +32,6 @@ pub(crate) const TABLES: &str = "
     END;
     COMMIT;";
 
-/// Maximum number of rejected commands whose positions are kept for the change feed.
-const REJECTED_MAX: i64 = 100_000;
-
 /// A change of the database. Clients send transactions, and the members propose the other commands.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub enum Command {
@@ -102,13 +99,7 @@ impl Command {
             }
         };
         if outcome.is_err() {
-            let position = [at.index.0.cast_signed().into(), i64::from(at.offset).into()];
-            batch.execute(
-                "REPLACE INTO quorate_rejected (log_index, log_offset) VALUES (?, ?)",
-                position,
-            )?;
-            let trim = "DELETE FROM quorate_rejected WHERE number <= (SELECT max(number) FROM quorate_rejected) - ?";
-            batch.execute(trim, [REJECTED_MAX.into()])?;
+            batch.reject(at.into());
         }
         batch.last_position = Some(at.into());
         Ok(outcome)

@@ -2,6 +2,7 @@
 //! between replicas, enforces the limits, and tells the errors that every replica gets from the
 //! errors of this machine.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -33,6 +34,9 @@ const VALUE_BYTES_MAX: i32 = 16 << 20;
 const RESULT_BYTES_MAX: usize = 1_000_000;
 /// An upper bound of the encoded size of a number, or of the length that precedes a text.
 const FIELD_BYTES: usize = 11;
+
+/// The table of rejected commands, which a batch writes late.
+const REJECTED_TABLE: &str = "quorate_rejected";
 
 /// Returns the first table whose definition cannot be replicated, with the reason.
 const UNSUPPORTED_TABLE: &str = r#"
@@ -69,6 +73,8 @@ struct State {
     replaced: OnceLock<Vec<String>>,
     /// Whether the members have agreed on [`STRICT_SCHEMAS_VERSION`].
     is_strict: AtomicBool,
+    /// Whether a view or a trigger names [`REJECTED_TABLE`].
+    schema_names_rejected: AtomicBool,
     /// Whether the current statement comes from a client.
     is_client: AtomicBool,
     /// Whether the current statement changes the schema or the planner's statistics.
@@ -169,6 +175,16 @@ impl Guarded {
         self.now.store(now.0, Relaxed);
     }
 
+    /// Returns false if `statements` cannot read [`REJECTED_TABLE`]. The authorizer could not tell,
+    /// because it does not see cached statements.
+    pub(crate) fn may_read_rejected(&self, statements: &[Statement]) -> bool {
+        let names_table = |statement: &Statement| {
+            let mut parts = statement.sql.as_bytes().windows(REJECTED_TABLE.len());
+            parts.any(|part| part.eq_ignore_ascii_case(REJECTED_TABLE.as_bytes()))
+        };
+        self.state.schema_names_rejected.load(Relaxed) || statements.iter().any(names_table)
+    }
+
     /// Runs a client's statements, up to the first error. The caller opens a transaction, and rolls
     /// it back after an error.
     pub(crate) fn run(&self, statements: &[Statement]) -> Result<Vec<Rows>, StatementError> {
@@ -235,9 +251,8 @@ impl Guarded {
         let classify = |error| self.classify(error);
         // A cached statement is not authorized again. With the prefix, a client cannot name a
         // cached statement of the service.
-        let mut prepared = self
-            .prepare_cached(&format!("/**/{}", statement.sql))
-            .map_err(classify)?;
+        let sql = format!("/**/{}", abort_for_rollback(&statement.sql));
+        let mut prepared = self.prepare_cached(&sql).map_err(classify)?;
         if self.state.is_writer && prepared.is_explain() != 0 {
             return Err(rejected(
                 "EXPLAIN shows page numbers, which differ between replicas; send it as a query",
@@ -323,7 +338,11 @@ impl Guarded {
     /// on a member that has just started.
     pub(crate) fn reload_schema(&self) -> rusqlite::Result<()> {
         self.flush_prepared_statement_cache();
-        self.execute_batch("PRAGMA writable_schema = RESET; SELECT count(*) FROM sqlite_schema")
+        self.execute_batch("PRAGMA writable_schema = RESET")?;
+        let sql = "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE type IN ('view', 'trigger') AND instr(lower(sql), ?))";
+        let is_named = self.query_row(sql, [REJECTED_TABLE], |row| row.get(0))?;
+        self.state.schema_names_rejected.store(is_named, Relaxed);
+        Ok(())
     }
 
     /// Reloads the schema if the last call of [`run`](Self::run) has changed it.
@@ -468,6 +487,26 @@ impl State {
         self.is_generated.store(true, Relaxed);
         !is_reserved(table)
     }
+}
+
+/// Replaces `ROLLBACK` by `ABORT` if `sql` begins with `INSERT OR ROLLBACK` or `UPDATE OR ROLLBACK`.
+/// Both reject the client's transaction with the same error, but `ABORT` keeps the batch.
+fn abort_for_rollback(sql: &str) -> Cow<'_, str> {
+    let rest = after_word(sql, "INSERT").or_else(|| after_word(sql, "UPDATE"));
+    if let Some(conflict) = rest.and_then(|rest| after_word(rest, "OR"))
+        && let Some(rest) = after_word(conflict, "ROLLBACK")
+    {
+        let start = &sql[..sql.len() - conflict.len()];
+        return format!("{start}ABORT {rest}").into();
+    }
+    sql.into()
+}
+
+/// Returns the rest of `sql`, if its first word is `word`.
+fn after_word<'a>(sql: &'a str, word: &str) -> Option<&'a str> {
+    let is_space = |character: char| character.is_ascii_whitespace();
+    let (first, rest) = sql.trim_ascii_start().split_once(is_space)?;
+    first.eq_ignore_ascii_case(word).then_some(rest)
 }
 
 /// Returns whether `table` belongs to the service.

@@ -238,7 +238,7 @@ impl SqliteCluster {
 fn transfer(account: i64, amount: i64) -> Command {
     Command::Transaction(vec![
         Statement::new("INSERT INTO transfers (account) VALUES (?)").bind(account),
-        Statement::new("UPDATE OR ROLLBACK accounts SET balance = balance - ? WHERE id = 0")
+        Statement::new("/* rolls the batch back */ UPDATE OR ROLLBACK accounts SET balance = balance - ? WHERE id = 0")
             .bind(amount),
         Statement::new("UPDATE accounts SET balance = balance + 1 WHERE id = ?").bind(account),
     ])

@@ -20,7 +20,7 @@ fn command(random: &mut Random) -> Command {
             "INSERT INTO accounts (id, cents) VALUES ({id}, {cents}) ON CONFLICT DO UPDATE SET cents = cents + {cents}"
         ),
         3 => format!(
-            "UPDATE OR ROLLBACK accounts SET cents = cents - 3 * {cents}, changed_at = datetime() WHERE id = {id} RETURNING *"
+            "/* rolls the batch back */ UPDATE OR ROLLBACK accounts SET cents = cents - 3 * {cents}, changed_at = datetime() WHERE id = {id} RETURNING *"
         ),
         4 => format!(
             "INSERT INTO quorate_timers (due_ms, sql) VALUES (unixepoch() * 1000 + {cents}, 'DELETE FROM accounts WHERE id = {id}')"
