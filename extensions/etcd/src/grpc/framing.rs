@@ -2,6 +2,7 @@
 //! encode each response as a whole.
 
 use bytes::{Buf, BufMut, Bytes};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{HeaderMap, Request, Response};
@@ -27,12 +28,24 @@ pub(crate) fn requests<Q: Message + Default + 'static>(
     Streaming::new_request(decoder, call.into_body(), None, Some(bytes_max))
 }
 
-/// Returns the request message of a unary call.
-pub(crate) async fn first_message<Q>(messages: &mut Streaming<Q>) -> Result<Q, Status> {
-    messages
-        .message()
-        .await?
-        .ok_or_else(|| Status::internal("Missing request message."))
+/// Returns the request message of a unary call, whose body has that message in one chunk. The byte
+/// fields of the result share the chunk.
+pub(crate) async fn request<Q: Message + Default + 'static>(
+    call: Request<Body>,
+    bytes_max: usize,
+) -> Result<Q, Status> {
+    let frame = call.into_body().frame().await.transpose()?;
+    let chunk = frame.and_then(|frame| frame.into_data().ok());
+    let mut chunk = chunk.unwrap_or_default();
+    if chunk.first() == Some(&0) && message_bytes(&chunk[..], bytes_max)? == Some(chunk.len()) {
+        chunk.advance(PREFIX_BYTES);
+        return Q::decode(chunk).map_err(|error| Status::internal(error.to_string()));
+    }
+    // The decoder of the generated methods names the fault of the prefix.
+    let call = Request::new(Body::new(Full::new(chunk)));
+    let mut messages = Box::new(requests(call, bytes_max));
+    let message = messages.message().await?;
+    message.ok_or_else(|| Status::internal("Missing request message."))
 }
 
 /// Returns the size of the message at the start of `input`, with its prefix. Returns `None` if the
@@ -84,6 +97,13 @@ pub(crate) fn begin_message(
     chunk.put_u32(bytes);
     fields.encode_raw(chunk);
     Ok(())
+}
+
+/// Returns the trailers that end a successful response.
+pub(crate) fn ok_trailers() -> Frame<Bytes> {
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+    Frame::trailers(trailers)
 }
 
 /// Returns the trailers that end a response with `status`.

@@ -434,6 +434,8 @@ async fn serve(
     // This limit counts over the life of a connection, and late messages of cancelled calls count
     // too.
     http2.max_local_error_reset_streams(None);
+    // gRPC has no use for this header, which both sides would process for each call.
+    http2.auto_date_header(false);
     let stream = ports.grpc_metrics.count_traffic(stream);
     let limiter = ResponseLimiter::new(&ports.budgets);
     let has_request = AtomicBool::new(false);

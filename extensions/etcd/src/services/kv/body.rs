@@ -110,7 +110,7 @@ impl<P: Borrow<KeyValue> + Send + Unpin + 'static> Body for PairsBody<P> {
             return Poll::Ready(None);
         }
         this.has_ended = true;
-        Poll::Ready(Some(framing::trailers(&Status::ok(""))))
+        Poll::Ready(Some(Ok(framing::ok_trailers())))
     }
 }
 

@@ -18,14 +18,13 @@ pub(crate) async fn handle(
     member: &MemberHandle,
     call: Request<Body>,
 ) -> Result<Response<Body>, Status> {
-    let mut messages = framing::requests(call, member.config().message_bytes_max());
-    let request = framing::first_message(&mut messages).await?;
+    let request = framing::request(call, member.config().message_bytes_max()).await?;
     let done = put(member, request).await?;
     let mut message = Vec::new();
     framing::begin_message(&done, 0, &mut message)?;
     let frames = [
-        Ok(Frame::data(Bytes::from(message))),
-        framing::trailers(&Status::ok("")),
+        Ok::<_, Status>(Frame::data(Bytes::from(message))),
+        Ok(framing::ok_trailers()),
     ];
     Ok(framing::response(Body::new(StreamBody::new(
         futures::stream::iter(frames),

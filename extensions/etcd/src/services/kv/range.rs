@@ -27,8 +27,7 @@ pub(crate) async fn handle(
     member: &MemberHandle,
     call: Request<Body>,
 ) -> Result<Response<Body>, Status> {
-    let mut messages = framing::requests(call, member.config().message_bytes_max());
-    let request = framing::first_message(&mut messages).await?;
+    let request = framing::request(call, member.config().message_bytes_max()).await?;
     Ok(framing::response(Body::new(
         execute(member, request).await?,
     )))

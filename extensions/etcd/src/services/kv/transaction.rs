@@ -19,8 +19,8 @@ pub(crate) async fn handle_delete(
     member: &MemberHandle,
     call: Request<Body>,
 ) -> Result<Response<Body>, Status> {
-    let mut messages = framing::requests(call, member.config().message_bytes_max());
-    let request: DeleteRangeRequest = framing::first_message(&mut messages).await?;
+    let request: DeleteRangeRequest =
+        framing::request(call, member.config().message_bytes_max()).await?;
     let bytes = member.check_size(&request).await?;
     let transaction = Transaction::new().then(request::delete(request)?);
     let done = member.transact_unless_busy(bytes, transaction).await?;
@@ -35,8 +35,7 @@ pub(crate) async fn handle(
     member: &MemberHandle,
     call: Request<Body>,
 ) -> Result<Response<Body>, Status> {
-    let mut messages = framing::requests(call, member.config().message_bytes_max());
-    let request: TxnRequest = framing::first_message(&mut messages).await?;
+    let request: TxnRequest = framing::request(call, member.config().message_bytes_max()).await?;
     let read_level = request::read_level(&request);
     // As in etcd, the limit of a request's size applies only to writes.
     let bytes = if read_level.is_some() {
