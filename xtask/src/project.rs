@@ -1,5 +1,6 @@
 //! The workspace as the steps see it: its packages, its features, and shells in its root directory.
 
+use std::path::Path;
 use std::process::Command;
 use std::{env, fmt};
 
@@ -77,9 +78,14 @@ impl Project {
 
     /// Returns a temporary directory with the files of `commit`.
     pub(crate) fn extract_commit(&self, commit: &str) -> Result<TempDir> {
+        let directory = self.plain_shell()?.create_temp_dir()?;
+        self.extract_commit_into(commit, directory.path())?;
+        Ok(directory)
+    }
+
+    /// Writes the files of `commit` into the directory `path`.
+    pub(crate) fn extract_commit_into(&self, commit: &str, path: &Path) -> Result<()> {
         let sh = self.plain_shell()?;
-        let directory = sh.create_temp_dir()?;
-        let path = directory.path();
         let archive = cmd!(sh, "git archive {commit}")
             .output()
             .with_context(|| format!("cannot read the commit {commit}; fetch the history"))?;
@@ -87,7 +93,7 @@ impl Project {
             .stdin(archive.stdout)
             .quiet()
             .run()?;
-        Ok(directory)
+        Ok(())
     }
 
     /// Returns a shell in the root directory, with the user's environment.

@@ -5,9 +5,11 @@ use std::env;
 use std::fmt::Display;
 use std::fs;
 use std::io::{BufRead, BufReader, Write, stdin};
+use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::str::FromStr;
 use std::thread;
+use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
@@ -29,7 +31,15 @@ pub struct Process {
 impl Process {
     /// Starts a child process with `arguments`.
     pub fn start(arguments: impl IntoIterator<Item = String>) -> Result<Self, Failure> {
-        let mut command = Command::new(env::current_exe()?);
+        Self::start_program(&env::current_exe()?, arguments)
+    }
+
+    /// Starts a child process that runs `program`, which is a build of the same benchmark.
+    pub fn start_program(
+        program: &Path,
+        arguments: impl IntoIterator<Item = String>,
+    ) -> Result<Self, Failure> {
+        let mut command = Command::new(program);
         command.arg(CHILD_FLAG).args(arguments);
         let mut child = command
             .stdin(Stdio::piped())
@@ -62,6 +72,11 @@ impl Process {
     /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
+    }
+
+    /// Returns the [CPU time](cpu_time) of the child.
+    pub fn cpu_time(&self) -> Result<Duration, Failure> {
+        cpu_time(self.id())
     }
 
     /// Sends a request without waiting for its response.
@@ -153,6 +168,18 @@ pub fn number(name: &str, default: u64) -> Result<u64, Failure> {
         .skip_while(|argument| argument != name)
         .nth(1)
         .map_or(Ok(default), |value| Ok(value.parse()?))
+}
+
+/// Returns the user and system time of a process, including its ended threads, in steps of 10 ms.
+pub fn cpu_time(process: u32) -> Result<Duration, Failure> {
+    const TICK: Duration = Duration::from_millis(10);
+    let status = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, fields) = status
+        .rsplit_once(") ")
+        .ok_or("/proc reports no CPU time")?;
+    // The fields `utime` and `stime`.
+    let ticks = fields.split(' ').skip(11).take(2);
+    ticks.map(|field| Ok(TICK * field.parse()?)).sum()
 }
 
 /// Returns a memory field of `/proc/PID/status`, such as `VmRSS:`, in bytes.

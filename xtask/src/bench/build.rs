@@ -1,6 +1,7 @@
 //! [`Build`]: the programs that the chosen sections need.
 
 use std::collections::BTreeMap;
+use std::fs;
 
 use anyhow::{Context, Result};
 use cargo_metadata::Message;
@@ -9,6 +10,19 @@ use xshell::{Cmd, Shell, cmd};
 
 use super::PEERS_MANIFEST;
 use super::sections::{PACKAGES, Program, SQLITE, Section};
+use crate::project::Project;
+use crate::size::LAST_RELEASE;
+
+/// The name of the benchmark `interfaces` that is built with the last release.
+pub(super) const BASELINE: &str = "interfaces-baseline";
+
+fn cargo_build(sh: &Shell, is_short: bool) -> Cmd<'_> {
+    let profile = if is_short { "test" } else { "release" };
+    cmd!(
+        sh,
+        "cargo build --profile {profile} --message-format json-render-diagnostics"
+    )
+}
 
 /// The paths of the built executables, by the names of their targets.
 pub(super) struct Build(BTreeMap<String, Utf8PathBuf>);
@@ -17,13 +31,7 @@ impl Build {
     /// Builds the programs of `sections`, with one call of Cargo for each workspace. hiqlite takes
     /// long to build, so a short run omits it.
     pub(super) fn new(sh: &Shell, sections: &[&Section], is_short: bool) -> Result<Self> {
-        let profile = if is_short { "test" } else { "release" };
-        let cargo = || {
-            cmd!(
-                sh,
-                "cargo build --locked --profile {profile} --message-format json-render-diagnostics"
-            )
-        };
+        let cargo = || cargo_build(sh, is_short).arg("--locked");
         let mut build = Self(BTreeMap::new());
         let mut benches = Vec::new();
         let mut peers = Vec::new();
@@ -47,6 +55,34 @@ impl Build {
             )?;
         }
         Ok(build)
+    }
+
+    /// Builds [`BASELINE`] in a workspace of its own, with the third-party versions of this checkout.
+    pub(super) fn add_baseline(
+        &mut self,
+        project: &Project,
+        sh: &Shell,
+        is_short: bool,
+    ) -> Result<()> {
+        // Cargo builds a crate again when its path changes, so the files stay in one place.
+        let release = project.target().join("releases").join(LAST_RELEASE);
+        if !release.exists() {
+            let unfinished = release.with_extension("new");
+            project.extract_commit_into(LAST_RELEASE, &sh.create_dir(&unfinished)?)?;
+            fs::rename(unfinished, &release)?;
+        }
+        let directory = project.target().join("bench").join(BASELINE);
+        let manifest = directory.join("Cargo.toml");
+        let text = include_str!("baseline.toml")
+            .replace("{checkout}", project.root().as_str())
+            .replace("{release}", release.as_str());
+        sh.write_file(&manifest, text)?;
+        sh.copy_file("Cargo.lock", directory)?;
+        self.add(
+            &cargo_build(sh, is_short)
+                .arg("--manifest-path")
+                .arg(manifest),
+        )
     }
 
     /// Runs `cargo`, and records the executables that it reports.

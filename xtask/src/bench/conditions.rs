@@ -1,4 +1,4 @@
-//! Describes the date, the processor and the disk of a run.
+//! Describes the date, the rounds, the processor and the disk of a run.
 
 use std::fs::{self, File};
 use std::io::{Seek, Write};
@@ -13,7 +13,7 @@ use xshell::{Shell, cmd};
 const SYNCS: usize = 1000;
 
 /// Returns the line that stands below each table. Times syncs of a page in `directory`.
-pub(super) fn describe(sh: &Shell, directory: &Utf8Path) -> Result<String> {
+pub(super) fn describe(sh: &Shell, directory: &Utf8Path, rounds: u16) -> Result<String> {
     let date = cmd!(sh, "date -u +%F").read()?;
     let cores = thread::available_parallelism()?;
     let processors = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -33,6 +33,6 @@ pub(super) fn describe(sh: &Shell, directory: &Utf8Path) -> Result<String> {
     milliseconds.sort_by(f64::total_cmp);
     let [p50, p99] = [50, 99].map(|percent| milliseconds[SYNCS * percent / 100]);
     Ok(format!(
-        "{date}; {cores} cores, {model}; a sync takes {p50:.2} ms (p99: {p99:.2} ms)."
+        "{date}; rounds: {rounds}; {cores} cores, {model}; a sync takes {p50:.2} ms (p99: {p99:.2} ms)."
     ))
 }

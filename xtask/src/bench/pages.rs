@@ -7,8 +7,7 @@ use std::ops::{Range, RangeInclusive};
 use anyhow::{Result, ensure};
 
 /// The pages that have generated tables.
-pub(super) const PAGES: [&str; 4] = [
-    "README.md",
+pub(super) const PAGES: [&str; 3] = [
     "docs/performance.md",
     "docs/engines.md",
     "examples/sqlite/README.md",

@@ -6,14 +6,14 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use cargo_metadata::camino::{Utf8Path, Utf8PathBuf};
-use clap::Args;
 use clap::builder::PossibleValuesParser;
+use clap::{Args, value_parser};
 use xshell::{Shell, cmd};
 
-use super::build::Build;
+use super::build::{BASELINE, Build};
 use super::conditions;
 use super::pages::{self, PAGES};
-use super::sections::{BESIDE_ETCD, Program, SECTIONS, SQLITE, Section};
+use super::sections::{BESIDE_ETCD, INTERFACES, Program, SECTIONS, SQLITE, Section};
 use crate::foreign::unpack_etcd_3_5;
 use crate::project::Project;
 
@@ -32,6 +32,12 @@ pub(crate) struct Options {
     /// Only builds the programs.
     #[arg(long)]
     no_run: bool,
+    /// The number of measurements for each figure.
+    #[arg(long, default_value_t = 5, conflicts_with = "short", value_parser = value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// Also builds the section `interfaces` with the last release, and prints a comparison.
+    #[arg(long)]
+    baseline: bool,
     /// The program etcd. The default is etcd 3.5 from Debian 13, which is downloaded.
     #[arg(long, value_name = "PROGRAM")]
     etcd: Option<Utf8PathBuf>,
@@ -56,7 +62,10 @@ pub(crate) fn run(project: &Project, options: &Options) -> Result<ExitCode> {
         project.plain_shell()?
     };
     sh.set_var("CARGO_TARGET_DIR", project.target());
-    let build = Build::new(&sh, &sections, options.short)?;
+    let mut build = Build::new(&sh, &sections, options.short)?;
+    if options.baseline && sections.iter().any(|it| it.program == INTERFACES) {
+        build.add_baseline(project, &sh, options.short)?;
+    }
     if options.no_run {
         return Ok(ExitCode::SUCCESS);
     }
@@ -113,7 +122,12 @@ impl Run<'_> {
         // The system's temporary directory may be in memory, where a sync costs nothing.
         let data = self.results.join("data");
         self.sh.create_dir(&data)?;
-        let conditions = conditions::describe(&self.sh, &data)?;
+        let rounds = if self.options.short {
+            1
+        } else {
+            self.options.rounds
+        };
+        let conditions = conditions::describe(&self.sh, &data, rounds)?;
         println!("{conditions}");
         self.sh.write_file(
             self.results.join(section.name).with_extension("txt"),
@@ -150,6 +164,12 @@ impl Run<'_> {
             section.options
         };
         let mut command = self.sh.cmd(program).args(options.split_whitespace());
+        if !self.options.short {
+            command = command.arg("--rounds").arg(self.options.rounds.to_string());
+        }
+        if section.program == INTERFACES && self.options.baseline {
+            command = command.arg("--baseline").arg(self.build.path(BASELINE)?);
+        }
         if section.program == BESIDE_ETCD {
             command = command.arg("--etcd").arg(self.etcd()?);
         }

@@ -14,7 +14,7 @@ pub(super) struct Section {
     pub(super) name: &'static str,
     pub(super) about: &'static str,
     pub(super) program: Program,
-    /// The options of a real run.
+    /// The options of a real run, without `--rounds`.
     pub(super) options: &'static str,
     /// The options of a run that only shows that the benchmark works.
     pub(super) short: &'static str,
@@ -23,12 +23,14 @@ pub(super) struct Section {
 }
 
 pub(super) const BESIDE_ETCD: Program = Program::Bench("beside_etcd");
+pub(super) const INTERFACES: Program = Program::Bench("interfaces");
 pub(super) const SQLITE: Program = Program::Bench("sqlite");
 
 /// The arguments of Cargo that select the packages of all sections. Every build selects all of
 /// them, so that the features, and so the built code, do not depend on the chosen sections.
-pub(super) const PACKAGES: [&str; 5] = [
+pub(super) const PACKAGES: [&str; 6] = [
     "--package=benches",
+    "--package=interfaces",
     "--package=quorate-etcd",
     "--package=quorate-transactions",
     "--package=replicated-sqlite",
@@ -36,33 +38,43 @@ pub(super) const PACKAGES: [&str; 5] = [
 ];
 
 /// The sections, in the order in which they run.
-pub(super) const SECTIONS: [Section; 14] = [
+pub(super) const SECTIONS: [Section; 16] = [
+    Section {
+        name: "interfaces",
+        about: "each feature through Node, Client, the gateway, partitions and the operator's commands",
+        program: INTERFACES,
+        options: "",
+        short: "--rounds 1 --millis 100 --megabytes 1 --callers-max 64 --skip-without-root",
+        tables: &["interfaces"],
+    },
     Section {
         name: "openraft",
-        about: "the library beside openraft: sustained rate, latency, snapshots",
+        about: "the library beside openraft: sustained rate, CPU time, latency",
         program: Program::Peers,
         options: "cluster",
-        short: "cluster --round-trips 2 --rounds 1 --seconds 0.5 --keys 8000 --cold",
-        tables: &[
-            "beside-openraft",
-            "openraft-latency",
-            "library-snapshots",
-            "headline-openraft",
-        ],
+        short: "cluster --rounds 1 --seconds 0.5 --keys 4000 --intervals 1 --cold",
+        tables: &["beside-openraft", "openraft-costs", "openraft-latency"],
     },
     Section {
         name: "etcd",
-        about: "quorate-etcd beside etcd: memory, sustained rate, latency, snapshots",
+        about: "quorate-etcd beside etcd: memory, sustained rate, latency",
         program: BESIDE_ETCD,
-        options: "--only memory,sustained,snapshots,requests",
-        short: "--only memory,sustained,snapshots,requests --short",
+        options: "--only memory,sustained,requests",
+        short: "--only memory,sustained,requests --short",
         tables: &[
             "etcd-memory",
             "beside-etcd",
             "etcd-latency",
-            "etcd-snapshots",
             "etcd-requests",
         ],
+    },
+    Section {
+        name: "etcd-scans",
+        about: "quorate-etcd beside etcd: paged lists and lagging watchers",
+        program: BESIDE_ETCD,
+        options: "--only scans",
+        short: "--only scans --short",
+        tables: &["etcd-scans"],
     },
     Section {
         name: "failover",
@@ -154,11 +166,11 @@ pub(super) const SECTIONS: [Section; 14] = [
     },
     Section {
         name: "faulty",
-        about: "the library, quorate-etcd and etcd with one faulty member",
+        about: "the library, quorate-etcd and etcd with a faulty leader",
         program: BESIDE_ETCD,
-        options: "--only faulty",
+        options: "--only faulty --roles leader",
         short: "--only faulty --short",
-        tables: &["faulty"],
+        tables: &["faulty-leader"],
     },
 ];
 
@@ -175,6 +187,6 @@ pub(super) const UNPUBLISHED: [(&str, &str); 10] = [
     ("wal", "--seconds 0.05 --rounds 1 --batches 16 --reopened 4"),
     ("micro", ""),
     ("partitions", ""),
-    ("beside_etcd", "--only list,watchers --short"),
+    ("beside_etcd", "--only snapshots,list,watchers --short"),
     ("processes", "--machines 5 --rounds 1"),
 ];

@@ -1,10 +1,11 @@
-//! Measures the sustained rate of writes and their latency, for quorate and for openraft.
+//! Measures the sustained rate of writes, their CPU time and their latency, for quorate and for
+//! openraft.
 //!
 //! Each system runs as three processes on an emulated network, with synced logs on one disk and the
 //! same [state machine](table). The load generator runs in the leader's process. The systems
-//! alternate in each round. A run covers a whole interval between snapshots, and afterwards all
-//! members of the system must reach the same state.
+//! alternate in each round. After each run, all members of the system must reach the same state.
 
+mod case;
 pub mod member;
 mod openraft;
 mod ours;
@@ -19,44 +20,45 @@ use quorate_load::{Table, rounds};
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;
-use member::{Figures, Load, Pace};
-use processes::ComparedCluster;
+use case::Case;
+use member::{Load, Pace};
+use processes::{ComparedCluster, Measurement};
 
-/// The median latency at the sustained rate is the round trip plus this time.
-const QUEUEING_DELAY: Duration = Duration::from_millis(50);
-const PEERS: [System; 3] = [
-    System::OpenraftDefaults,
-    System::OpenraftTuned,
-    System::OpenraftLingering,
-];
+const PEERS: [System; 2] = [System::OpenraftDefaults, System::OpenraftTuned];
+const CPU_TIME: &str = "CPU for a write, µs";
 
 /// The options of the comparison.
 #[derive(Args, Clone, Serialize, Deserialize)]
 pub struct Options {
-    /// Round trips between the members, in milliseconds.
-    #[arg(long, value_delimiter = ',', default_values_t = [0.2, 2.0, 60.0])]
-    round_trips: Vec<f64>,
+    /// The cases to measure.
+    #[arg(long, value_delimiter = ',', default_values = ["large", "small", "distant", "callers"])]
+    only: Vec<Case>,
+    /// Replaces the round trip of each case.
+    #[arg(long)]
+    round_trip_micros: Option<u64>,
     /// Number of measurements for each figure.
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Minimum seconds of a run. A run continues until it covers an interval between snapshots.
+    /// Minimum seconds of a run.
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// Number of keys in the state. The interval between snapshots is proportional to this number.
+    /// Number of keys in the large state. Its interval between snapshots is proportional to this
+    /// number.
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(1000..))]
     keys: u32,
-    /// Number of runtime threads in each member.
-    #[arg(long, default_value_t = 1)]
-    threads: usize,
+    /// Minimum number of intervals between snapshots in a run at the sustained rate of the large
+    /// state. With fewer intervals, a single snapshot moves the result.
+    #[arg(long, default_value_t = 4)]
+    intervals: u64,
     /// Skips the writes after which quorate's log reuses its files. The figures then include the
     /// filling of new files.
     #[arg(long)]
     cold: bool,
-    /// openraft's `api_batch_linger_ms` in the configuration that lingers.
-    #[arg(long, default_value_t = 2)]
+    /// Sets `api_batch_linger_ms` in tuned openraft, which then waits for further writes before it
+    /// submits a batch.
+    #[arg(long, default_value_t = 0)]
     openraft_linger_ms: u64,
-    /// Sets `broadcast_submitted_on_append` in openraft's tuned configurations, which trades
-    /// batching for latency.
+    /// Sets `broadcast_submitted_on_append` in tuned openraft, which trades batching for latency.
     #[arg(long)]
     openraft_early_broadcast: bool,
 }
@@ -65,198 +67,163 @@ pub struct Options {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum System {
     Quorate,
-    QuorateWithoutSnapshots,
     OpenraftDefaults,
     OpenraftTuned,
-    /// The tuned configuration, which also waits for further writes before it submits a batch.
-    OpenraftLingering,
 }
 
 impl System {
+    const ALL: [Self; 3] = [Self::Quorate, Self::OpenraftDefaults, Self::OpenraftTuned];
+
     const fn name(self) -> &'static str {
         match self {
             Self::Quorate => "quorate",
-            Self::QuorateWithoutSnapshots => "quorate without snapshots",
             Self::OpenraftDefaults => "openraft, defaults",
             Self::OpenraftTuned => "openraft, tuned",
-            Self::OpenraftLingering => "openraft, tuned and lingering",
         }
-    }
-
-    const fn is_quorate(self) -> bool {
-        matches!(self, Self::Quorate | Self::QuorateWithoutSnapshots)
     }
 }
 
-/// Measures all round trips, and publishes the tables and the plot.
+/// Measures the chosen cases, and publishes the tables and the plot.
 pub fn compare(options: &Options) -> Result<(), Failure> {
     let mut comparison = Comparison {
         options,
         clusters: BTreeMap::new(),
         failures: Vec::new(),
-        headline: Table::new("headline-openraft", &["round trip"]),
-        rates: Table::new("beside-openraft", &["round trip"]),
-        latencies: Table::new("openraft-latency", &["round trip", "system", "load"]),
-        snapshots: Table::new("library-snapshots", &["round trip"]),
+        rates: Table::new("beside-openraft", &["writes/s"]),
+        costs: Table::new("openraft-costs", &["case", "system"]),
+        latencies: Table::new("openraft-latency", &["system"]),
     };
-    for milliseconds in &options.round_trips {
-        let round_trip = Duration::try_from_secs_f64(milliseconds / 1e3)?;
-        let label = format!("{milliseconds} ms");
-        let peer = comparison.measure_rates(round_trip, &label)?;
-        comparison.measure_latencies(round_trip, &label, peer)?;
+    for &case in &options.only {
+        comparison.clusters.clear();
+        comparison.measure_rates(case);
+        if case == Case::Large {
+            comparison.measure_latencies(case);
+        }
     }
     comparison.publish()
 }
 
-/// The running clusters, and the results so far.
+/// The running clusters of the current case, and the results so far.
 struct Comparison<'a> {
     options: &'a Options,
     clusters: BTreeMap<System, ComparedCluster>,
     failures: Vec<String>,
-    headline: Table,
     rates: Table,
+    costs: Table,
     latencies: Table,
-    snapshots: Table,
 }
 
 impl Comparison<'_> {
-    /// Measures the sustained rates, and returns the fastest configuration of openraft.
-    fn measure_rates(&mut self, round_trip: Duration, label: &str) -> Result<System, Failure> {
-        let row = &[label];
-        let systems = [System::Quorate].into_iter().chain(PEERS);
-        let mut fewest_snapshots = vec![f64::NAN; self.options.rounds.into()];
-        for (round, system) in rounds(self.options.rounds.into(), systems) {
-            let pace = Pace::Saturated(round_trip + QUEUEING_DELAY);
-            let (figures, snapshots) = self.run(system, round_trip, pace)?;
-            self.rates.record(row, system.name(), figures.per_second);
-            fewest_snapshots[round] = fewest_snapshots[round].min(snapshots);
+    /// Measures the rates of `case`, and the costs of a write.
+    fn measure_rates(&mut self, case: Case) {
+        let options = self.options;
+        let label = &case.label(options);
+        // The snapshots of a small state cost too little to move a result.
+        let intervals = match case {
+            Case::Large => options.intervals,
+            _ => 0,
+        };
+        for (_, system) in rounds(options.rounds.into(), System::ALL) {
+            let run = self.run(case, system, case.pace(options), intervals);
+            self.rates
+                .record(&[label], system.name(), run.figures.per_second);
+            if system != System::OpenraftDefaults {
+                let row = &[label, system.name()];
+                let writes = run.figures.writes;
+                self.costs.record(row, CPU_TIME, run.cpu_micros / writes);
+                if case == Case::Large {
+                    let per_million = run.snapshots * 1e6 / writes;
+                    self.costs
+                        .record(row, "snapshots for a million writes", per_million);
+                }
+                let percent = 100.0 * run.applied_on_thread / writes;
+                self.costs.record(row, "`apply` on a thread, %", percent);
+            }
         }
-        let fastest = self.rates.highest(row, &PEERS.map(System::name));
-        let peer = PEERS.into_iter().find(|it| Some(it.name()) == fastest);
-        let peer = peer.ok_or("openraft has completed no run")?;
-        let ours = self.rates.samples(row, System::Quorate.name());
-        let theirs = self.rates.samples(row, peer.name());
-        let ratio = ours.relative_to(&theirs);
-        self.rates
-            .set(row, "ratio to the fastest openraft", ratio.clone());
-        self.rates.set(
-            row,
-            "fewest snapshots of a member",
-            fewest_snapshots.into_iter().collect(),
-        );
-        self.headline.set(row, "quorate, writes/s", ours);
-        self.headline.set(row, "fastest openraft, writes/s", theirs);
-        self.headline.set(row, "ratio", ratio);
-        Ok(peer)
+        if let Some(fastest) = self.rates.highest(&[label], &PEERS.map(System::name)) {
+            let ours = self.rates.samples(&[label], System::Quorate.name());
+            let ratio = ours.relative_to(&self.rates.samples(&[label], fastest));
+            self.rates
+                .set(&[label], "ratio to the faster openraft", ratio);
+        }
+        let [ours, theirs] = [System::Quorate, System::OpenraftTuned].map(|it| [label, it.name()]);
+        let our_time = self.costs.samples(&ours, CPU_TIME);
+        let ratio = self.costs.samples(&theirs, CPU_TIME).relative_to(&our_time);
+        self.costs.set(&theirs, "CPU relative to quorate", ratio);
     }
 
-    /// Measures quorate and `peer` at half of their own sustained rates, and the faster system also
-    /// at the rate of the slower system.
-    fn measure_latencies(
-        &mut self,
-        round_trip: Duration,
-        label: &str,
-        peer: System,
-    ) -> Result<(), Failure> {
-        const OWN: &str = "half of its rate";
-        const EQUAL: &str = "the other system's load";
-        let half = |system: System| {
-            let rate = self.rates.samples(&[label], system.name()).median();
-            rate.map(|rate| (rate / 2.0).ceil() as u32)
-                .ok_or("a system has completed no run")
+    /// Measures quorate and tuned openraft at half of the lower sustained rate, for one interval
+    /// between snapshots.
+    fn measure_latencies(&mut self, case: Case) {
+        let systems = [System::Quorate, System::OpenraftTuned];
+        let label = &case.label(self.options);
+        let rates = systems.map(|it| self.rates.samples(&[label], it.name()).median());
+        let [Some(ours), Some(theirs)] = rates else {
+            return;
         };
-        let ours = half(System::Quorate)?;
-        let theirs = half(peer)?;
-        let faster = if ours >= theirs {
-            System::Quorate
-        } else {
-            peer
-        };
-        let cases = [
-            (System::Quorate, OWN, ours),
-            (System::QuorateWithoutSnapshots, "quorate's load", ours),
-            (peer, OWN, theirs),
-            (faster, EQUAL, ours.min(theirs)),
-        ];
-        for (_, (system, load, rate)) in rounds(self.options.rounds.into(), cases) {
-            let (figures, snapshots) = self.run(system, round_trip, Pace::Fixed(rate))?;
-            let row = &[label, system.name(), load];
+        let rate = (ours.min(theirs) / 2.0).ceil() as u32;
+        for (_, system) in rounds(self.options.rounds.into(), systems) {
+            let figures = self.run(case, system, Pace::Fixed(rate), 1).figures;
+            let row = &[system.name()];
             self.latencies.record(row, "offered writes/s", rate.into());
             self.latencies.record(row, "p50, ms", figures.p50_ms);
             self.latencies.record(row, "p99, ms", figures.p99_ms);
-            self.latencies
-                .record(row, "fewest snapshots of a member", snapshots);
         }
-        let [with, without, peers, _] = cases.map(|(system, load, _)| {
-            self.latencies
-                .samples(&[label, system.name(), load], "p99, ms")
-        });
-        let row = &[label];
-        let ratio = with.relative_to(&without);
-        self.headline
-            .set(row, "quorate: p99 at half of its rate, ms", with.clone());
-        self.headline
-            .set(row, "openraft: p99 at half of its rate, ms", peers);
-        self.snapshots.set(row, "p99 through snapshots, ms", with);
-        self.snapshots
-            .set(row, "p99 without snapshots, ms", without);
-        self.snapshots.set(row, "ratio", ratio);
-        Ok(())
     }
 
-    /// Runs one load, and returns its figures and its number of snapshots. A run that fails has no
-    /// result, and the next run of its system gets a new cluster.
-    fn run(
-        &mut self,
-        system: System,
-        round_trip: Duration,
-        pace: Pace,
-    ) -> Result<(Figures, f64), Failure> {
-        let duration = Duration::try_from_secs_f64(self.options.seconds)?;
-        let interval = table::writes_per_snapshot(self.options.keys);
-        let load = Load {
-            pace,
-            // TCP and the closed loop each need several round trips to open their windows.
-            warm_up: duration / 5 + round_trip * 20,
-            duration,
-            writes_min: match system {
-                System::OpenraftDefaults => interval.min(openraft::DEFAULT_WRITES_PER_SNAPSHOT),
-                _ => interval,
-            },
-        };
-        let mut cluster = match self.clusters.remove(&system) {
-            Some(cluster) => cluster,
-            None => ComparedCluster::start(system, self.options)?,
-        };
-        let title = format!("{round_trip:?}, {}, {pace:?}", system.name());
-        match cluster.measure(round_trip, load) {
-            Ok((figures, snapshots)) => {
-                eprintln!("{title}: {figures:.1?}, {snapshots} snapshots");
-                self.clusters.insert(system, cluster);
-                Ok((figures, snapshots.into()))
+    /// Runs one load for at least `intervals` between snapshots. A run that fails has no result,
+    /// and the next run of its system gets a new cluster.
+    fn run(&mut self, case: Case, system: System, pace: Pace, intervals: u64) -> Measurement {
+        let title = format!("{}, {}, {pace:?}", case.label(self.options), system.name());
+        match self.try_run(case, system, pace, intervals) {
+            Ok(measurement) => {
+                eprintln!("{title}: {measurement:.1?}");
+                measurement
             }
             Err(error) => {
                 eprintln!("{title}: {error}");
                 self.failures.push(format!("{title}: {error}"));
-                Ok((Figures::MISSING, f64::NAN))
+                Measurement::MISSING
             }
         }
     }
 
+    fn try_run(
+        &mut self,
+        case: Case,
+        system: System,
+        pace: Pace,
+        intervals: u64,
+    ) -> Result<Measurement, Failure> {
+        let duration = Duration::try_from_secs_f64(self.options.seconds)?;
+        let interval = match system {
+            System::OpenraftDefaults => openraft::DEFAULT_WRITES_PER_SNAPSHOT,
+            _ => case.writes_per_snapshot(self.options),
+        };
+        let load = Load {
+            pace,
+            // TCP and the closed loop each need several round trips to open their windows.
+            warm_up: duration / 5 + case.round_trip(self.options) * 20,
+            duration,
+            writes_min: intervals * interval,
+        };
+        let mut cluster = match self.clusters.remove(&system) {
+            Some(cluster) => cluster,
+            None => ComparedCluster::start(system, case, self.options)?,
+        };
+        let measurement = cluster.measure(load)?;
+        self.clusters.insert(system, cluster);
+        Ok(measurement)
+    }
+
     /// Publishes the results, and fails if a run has failed.
     fn publish(self) -> Result<(), Failure> {
-        for table in [
-            &self.rates,
-            &self.latencies,
-            &self.snapshots,
-            &self.headline,
-        ] {
+        for table in [&self.rates, &self.costs, &self.latencies] {
             table.publish()?;
         }
-        let systems = [System::Quorate].into_iter().chain(PEERS);
         self.rates.publish_plot(
-            "Sustained synced writes per second, by round trip: median and range",
-            &systems.map(System::name).collect::<Vec<_>>(),
+            "Synced writes per second: median and range",
+            &System::ALL.map(System::name),
         )?;
         if self.failures.is_empty() {
             Ok(())

@@ -1,17 +1,17 @@
-//! A member of quorate: Raft, `FileLog` and TCP, with the default configuration except for the
-//! interval between snapshots.
+//! A member of quorate: Raft, `FileLog` and TCP with a secret. The configuration is the default,
+//! with the interval between snapshots fixed, so that tuned openraft has exactly the same interval.
 
 use bytes::Bytes;
 use quorate::machine::Index;
 use quorate::machine::Raw;
+use quorate::transport::Secret;
 use quorate::{
     ApplyContext, FileLog, Node, NodeConfig, Raft, ReadLevel, StateMachine, Tcp,
     snapshot_with_serde,
 };
 
-use super::System;
 use super::member::{Member, Setup};
-use super::table::{COMMAND_BYTES, Table, writes_per_snapshot};
+use super::table::{COMMAND_BYTES, Table};
 use crate::Failure;
 
 impl StateMachine for Table {
@@ -31,13 +31,12 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
         .iter()
         .map(|(id, address)| (*id, address.to_string()))
         .collect();
-    let keys = setup.options.keys;
-    let snapshot_every_bytes = match setup.system {
-        System::QuorateWithoutSnapshots => 0,
-        _ => writes_per_snapshot(keys) * COMMAND_BYTES as u64,
-    };
+    let keys = setup.case.keys(&setup.options);
+    let interval = setup.case.writes_per_snapshot(&setup.options);
+    let secret = Secret::new("the secret of the benchmark")?;
     let config = NodeConfig::default()
-        .snapshot_every_bytes(snapshot_every_bytes)
+        .snapshot_every_bytes(interval * COMMAND_BYTES as u64)
+        .snapshot_every_entries(0)
         .snapshot_interval_grows(false);
     let builder = Node::builder(
         "bench",
@@ -47,7 +46,7 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
     )
     .config(config)
     .storage(FileLog::open(&setup.directory)?)
-    .transport(Tcp::bind(setup.id, &peers).await?.insecure(true))
+    .transport(Tcp::bind(setup.id, &peers).await?.with_secret(secret))
     .engine::<Raft>();
     Ok(builder.start()?)
 }

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use quorate_network::{Link, Network};
 use tempfile::TempDir;
 
+use super::case::Case;
 use super::member::{Figures, Load, Request, Setup};
+use super::table::COMMAND_BYTES;
 use super::{Options, System};
 use crate::Failure;
 use crate::process::Process;
@@ -16,23 +18,48 @@ const MEMBERS: usize = 3;
 /// Timeout for an election, and for the members to reach the same state.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The log that quorate writes before it reuses its files, besides two intervals between snapshots.
+const PRELOAD_BYTES: u64 = 128 << 20;
+
+/// The result of a run.
+#[derive(Debug)]
+pub(super) struct Measurement {
+    pub(super) figures: Figures,
+    /// The CPU time of all members, including the load generator.
+    pub(super) cpu_micros: f64,
+    /// The mean number of snapshots that a member has begun.
+    pub(super) snapshots: f64,
+    /// The mean number of commands that a member has applied on a thread.
+    pub(super) applied_on_thread: f64,
+}
+
+impl Measurement {
+    /// The result of a run that has failed.
+    pub(super) const MISSING: Self = Self {
+        figures: Figures::MISSING,
+        cpu_micros: f64::NAN,
+        snapshots: f64::NAN,
+        applied_on_thread: f64::NAN,
+    };
+}
 
 /// A running cluster. Dropping the value kills the processes.
 pub(super) struct ComparedCluster {
     members: Vec<Process>,
-    system: System,
     network: Network,
+    round_trip: Duration,
     directory: TempDir,
 }
 
 impl ComparedCluster {
-    pub(super) fn start(system: System, options: &Options) -> Result<Self, Failure> {
+    pub(super) fn start(system: System, case: Case, options: &Options) -> Result<Self, Failure> {
         let network = Network::new(MEMBERS)?;
         let directory = tempfile::tempdir()?;
         let address = |host| SocketAddr::from((network.address(host), 7000));
         let start = |host: usize| {
             let setup = Setup {
                 system,
+                case,
                 id: host as u64 + 1,
                 addresses: (1..).zip((0..MEMBERS).map(address)).collect(),
                 directory: directory.path().join(host.to_string()),
@@ -43,42 +70,53 @@ impl ComparedCluster {
         };
         let mut cluster = Self {
             members: (0..MEMBERS).map(start).collect::<Result<_, _>>()?,
-            system,
             network,
+            round_trip: case.round_trip(options),
             directory,
         };
-        if system.is_quorate() && !options.cold {
-            cluster.leader()?.ask(Request::Preload)?;
+        if system == System::Quorate && !options.cold {
+            let interval = case.writes_per_snapshot(options) * COMMAND_BYTES as u64;
+            let preload = Request::Preload(PRELOAD_BYTES + 2 * interval);
+            cluster.leader()?.ask(preload)?;
         }
-        cluster.settle()?;
+        // Later snapshots reuse the files and the buffers of the first two.
+        for _ in 0..2 {
+            cluster.settle()?;
+            cluster.ask_all(&Request::Snapshot)?;
+        }
         Ok(cluster)
     }
 
-    /// Runs `load` at the leader. Returns the figures, and the fewest snapshots that a member has
-    /// begun meanwhile.
-    pub(super) fn measure(
-        &mut self,
-        round_trip: Duration,
-        load: Load,
-    ) -> Result<(Figures, u32), Failure> {
-        self.network.set_all(Link::with_round_trip(round_trip));
-        let before = self.snapshots()?;
+    /// Runs `load` at the leader.
+    pub(super) fn measure(&mut self, load: Load) -> Result<Measurement, Failure> {
+        self.network.set_all(Link::with_round_trip(self.round_trip));
+        let snapshots = self.mean(&Request::CountSnapshots)?;
+        let applied_on_thread = self.mean(&Request::CountAppliedOnThread)?;
+        let cpu_time = self.cpu_time()?;
         let response = self.leader()?.ask(Request::Measure(load))?;
         let figures = serde_json::from_str::<Result<Figures, String>>(&response)??;
-        self.wait_for_snapshots()?;
-        let after = self.snapshots()?;
+        // A follower that lags still has work of this run to do.
         self.settle()?;
-        let counts = after
-            .iter()
-            .zip(before)
-            .map(|(after, before)| after - before);
-        Ok((figures, counts.min().unwrap_or(0)))
+        self.wait_for_snapshots()?;
+        Ok(Measurement {
+            figures,
+            cpu_micros: self.cpu_time()?.saturating_sub(cpu_time).as_secs_f64() * 1e6,
+            snapshots: self.mean(&Request::CountSnapshots)? - snapshots,
+            applied_on_thread: self.mean(&Request::CountAppliedOnThread)? - applied_on_thread,
+        })
     }
 
-    /// Returns the number of snapshots that each member has completed.
-    fn snapshots(&mut self) -> Result<Vec<u32>, Failure> {
-        let counts = self.ask_all(&Request::CountSnapshots)?;
-        counts.iter().map(|count| Ok(count.parse()?)).collect()
+    fn cpu_time(&self) -> Result<Duration, Failure> {
+        self.members.iter().map(Process::cpu_time).sum()
+    }
+
+    /// Returns the mean of the numbers with which the members respond to `request`.
+    fn mean(&mut self, request: &Request) -> Result<f64, Failure> {
+        let mut sum = 0.0;
+        for response in self.ask_all(request)? {
+            sum += response.parse::<f64>()?;
+        }
+        Ok(sum / MEMBERS as f64)
     }
 
     /// Waits until no member writes a snapshot, which would slow down the next system's run. Both
@@ -121,18 +159,13 @@ impl ComparedCluster {
         loop {
             let digests = self.ask_all(&Request::Digest)?;
             if digests.iter().all(|digest| *digest == digests[0]) {
-                break;
+                return Ok(());
             }
             if begin.elapsed() > SETTLE_TIMEOUT {
                 return Err(format!("the states of the members differ: {digests:?}").into());
             }
             sleep(POLL_INTERVAL);
         }
-        if self.system == System::QuorateWithoutSnapshots {
-            // Frees the log's files, so that the next run reuses files as the other cluster does.
-            self.ask_all(&Request::Snapshot)?;
-        }
-        Ok(())
     }
 
     fn ask_all(&mut self, request: &Request) -> Result<Vec<String>, Failure> {

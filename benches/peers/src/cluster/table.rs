@@ -1,5 +1,7 @@
 //! [`Table`]: the state machine of both systems.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
 use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -13,11 +15,13 @@ pub(super) fn command(number: u64) -> Bytes {
     number.to_le_bytes().repeat(COMMAND_BYTES / 8).into()
 }
 
-/// Returns the number of writes between two snapshots of a member. Their commands are as large as
-/// all values, which is the proportion that quorate keeps by default for a large state.
-pub(super) const fn writes_per_snapshot(keys: u32) -> u64 {
-    keys as u64 * VALUE_BYTES as u64 / COMMAND_BYTES as u64
+/// Returns the approximate size of the encoded table. Most keys take three bytes.
+pub(super) const fn snapshot_bytes(keys: u32) -> u64 {
+    keys as u64 * (3 + VALUE_BYTES as u64)
 }
+
+/// Number of commands that this process has applied outside of the runtime's tasks.
+pub(super) static APPLIED_ON_THREAD: AtomicU64 = AtomicU64::new(0);
 
 /// A persistent map, so that a snapshot begins with a clone in constant time. Each command
 /// overwrites the value of a pseudo-random key.
@@ -46,6 +50,17 @@ impl Table {
         let old = self.values.insert(key, value).unwrap_or_default();
         self.checksum = crc32c::crc32c_append(self.checksum, [old, value].as_flattened());
         self.commands += 1;
+        if tokio::task::try_id().is_none() {
+            APPLIED_ON_THREAD.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Returns an upper bound of the size of the encoded table.
+    pub(super) fn encoded_bytes_max(&self) -> usize {
+        /// The longest variable-length encoding of a `u32`.
+        const KEY_BYTES_MAX: usize = 5;
+        // One further entry has room for the length, the count and the checksum.
+        (self.values.len() + 1) * (KEY_BYTES_MAX + VALUE_BYTES)
     }
 
     /// Returns the number of applied commands, and their checksum.

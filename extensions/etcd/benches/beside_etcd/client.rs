@@ -133,6 +133,18 @@ impl Client {
         Ok(response.kvs.len())
     }
 
+    /// Reads at most `limit` keys from `key` on, and returns their number.
+    pub async fn page(&self, key: String, limit: i64) -> Result<usize, Failure> {
+        let range = RangeRequest {
+            key: key.into(),
+            range_end: "\0".into(),
+            limit,
+            ..RangeRequest::default()
+        };
+        let response: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
+        Ok(response.kvs.len())
+    }
+
     /// Returns the keys of a range, without their values. A serializable read returns the state of
     /// the connected member.
     pub async fn keys(

@@ -29,6 +29,7 @@ mod overload;
 mod placement;
 mod program;
 mod requests;
+mod scans;
 mod service;
 mod snapshots;
 mod sustained;
@@ -87,6 +88,7 @@ fn measure(
         Case::Placement => placement::measure(comparison),
         Case::Members => requests::measure_cluster_sizes(comparison),
         Case::Watchers => watchers::measure(comparison),
+        Case::Scans => scans::measure(comparison),
         Case::Faulty => faulty::measure(comparison),
         Case::Overload => overload::measure(comparison),
     }

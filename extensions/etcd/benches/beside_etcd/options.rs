@@ -31,6 +31,8 @@ pub enum Case {
     Members,
     /// Events for 1,000 watchers
     Watchers,
+    /// Paged lists and lagging watchers, at two sizes of the store
+    Scans,
     /// Throughput and longest gap with one faulty member of three
     Faulty,
     /// Goodput at the capacity, and at ten times the capacity

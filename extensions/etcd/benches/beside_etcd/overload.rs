@@ -36,11 +36,10 @@ const MEASURED_TIME: Duration = Duration::from_secs(2);
 /// The time of overload before the measurement, in which the queues grow until writes time out.
 const OVERLOAD_WARM_UP: Duration = Duration::from_secs(9);
 
-const FIGURES: [&str; 7] = [
+const FIGURES: [&str; 6] = [
     "capacity, writes/s",
     "goodput at 1×, %",
     "goodput at 10×, %",
-    "refusals at 10×, % of the writes",
     "p50 of a refusal, ms",
     "p99 of a refusal, ms",
     "p99 of the generator's lag, ms",
@@ -95,7 +94,6 @@ fn measure_round(program: &Program, options: &Options) -> Result<Figures, Failur
         lock(&refusals).clear();
         let warm_up = OVERLOAD_WARM_UP / divisor;
         let overloaded = offer(&clients, 10.0 * capacity, warm_up, time).await?;
-        let offered = 10.0 * capacity * (warm_up + time).as_secs_f64();
         let mut latency = Latency::default();
         lock(&refusals).iter().for_each(|it| latency.record(*it));
         let refusal_ms = |quantile| match latency.count() {
@@ -106,7 +104,6 @@ fn measure_round(program: &Program, options: &Options) -> Result<Figures, Failur
             capacity,
             100.0 * normal.goodput / capacity,
             100.0 * overloaded.goodput / capacity,
-            100.0 * latency.count() as f64 / offered,
             refusal_ms(0.5),
             refusal_ms(0.99),
             overloaded.send_lag_p99_ms,

@@ -69,7 +69,8 @@ pub fn key(index: usize, keys: usize) -> String {
     numbered_key(index * 7919 % keys)
 }
 
-fn numbered_key(number: usize) -> String {
+/// Returns the key with this number. Keys sort like their numbers.
+pub fn numbered_key(number: usize) -> String {
     format!("key-{number:012}")
 }
 

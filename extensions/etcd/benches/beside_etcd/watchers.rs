@@ -101,7 +101,8 @@ async fn run_round(
     Ok(begin.elapsed())
 }
 
-async fn receive_events(
+/// Waits for `remaining` events.
+pub async fn receive_events(
     mut responses: Streaming<WatchResponse>,
     mut remaining: usize,
 ) -> Result<(), Failure> {

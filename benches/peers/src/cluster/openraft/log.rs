@@ -25,8 +25,8 @@ type LogId = LogIdOf<Types>;
 type Vote = VoteOf<Types>;
 
 /// Size of the file. It exceeds the log that the snapshot policy retains.
-const FILE_BYTES: u64 = 128 << 20;
-const FILL_BYTES: usize = 1 << 20;
+const FILE_BYTES: u64 = 256 << 20;
+const FILL_BYTES: usize = 16 << 10;
 
 /// A change of the log, as it is written to the file.
 #[derive(Serialize)]
@@ -66,7 +66,7 @@ impl Log {
     pub(super) fn create(directory: &Path) -> io::Result<Self> {
         let file = File::create_new(directory.join("log"))?;
         let zeros = vec![0; FILL_BYTES];
-        // Fill in pieces: in a file that was filled by one write, each sync takes 50 % longer.
+        // Linux caches the bytes of one write as one folio, and visits all its blocks at each sync.
         (0..FILE_BYTES)
             .step_by(FILL_BYTES)
             .try_for_each(|offset| file.write_all_at(&zeros, offset))?;

@@ -1,9 +1,11 @@
 //! [`Machine`]: openraft's state machine. Like quorate, it clones the state for a snapshot, and
-//! encodes and syncs the clone on another thread.
+//! encodes and syncs the clone on another thread. Two buffers and two files hold the snapshots in
+//! turn, so that a snapshot needs no new pages.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::mem;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -11,7 +13,7 @@ use futures::{Stream, TryStreamExt};
 use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
-use tempfile::NamedTempFile;
+use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use super::Types;
@@ -28,14 +30,71 @@ struct State {
     snapshot: Option<Snapshot>,
 }
 
+/// The log positions at which a member takes its snapshots. The members have different offsets, so
+/// that the disks of a quorum are free while one member writes.
+pub(super) struct Turn {
+    pub(super) interval: u64,
+    pub(super) offset: u64,
+    pub(super) is_due: Notify,
+}
+
+/// The files of the snapshots, and the buffer of the snapshot before the current one.
+struct Store {
+    directory: PathBuf,
+    snapshots: u64,
+    spare: Bytes,
+}
+
+impl Store {
+    /// Overwrites the older file with the result of `encode`, and syncs it. Meanwhile, the file's
+    /// name shows that the snapshot is unfinished.
+    fn write(
+        &mut self,
+        meta: Meta,
+        encode: impl FnOnce(&mut Self) -> io::Result<Bytes>,
+    ) -> io::Result<Snapshot> {
+        let path = self.directory.join((self.snapshots % 2).to_string());
+        let unfinished = path.with_extension("new");
+        let mut file = open(&path)?;
+        fs::rename(&path, &unfinished)?;
+        let snapshot = encode(self)?;
+        let header = (&meta, snapshot.len(), crc32c::crc32c(&snapshot));
+        file.write_all(&postcard::to_stdvec(&header).map_err(io::Error::other)?)?;
+        file.write_all(&snapshot)?;
+        file.sync_data()?;
+        fs::rename(unfinished, path)?;
+        File::open(&self.directory)?.sync_all()?;
+        self.snapshots += 1;
+        Ok(Snapshot { meta, snapshot })
+    }
+
+    /// Encodes `table`, in the spare buffer unless a transfer still uses that buffer.
+    fn encode(&mut self, table: &Table) -> io::Result<Bytes> {
+        let mut buffer = mem::take(&mut self.spare)
+            .try_into_mut()
+            .unwrap_or_default();
+        buffer.resize(table.encoded_bytes_max(), 0);
+        let encoded = postcard::to_slice(table, &mut buffer).map_err(io::Error::other)?;
+        let length = encoded.len();
+        buffer.truncate(length);
+        Ok(buffer.freeze())
+    }
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.write(true).create(true).truncate(false).open(path)
+}
+
 #[derive(Clone)]
 pub(super) struct Machine {
     state: Arc<Mutex<State>>,
-    directory: PathBuf,
+    store: Arc<Mutex<Store>>,
+    turn: Arc<Turn>,
 }
 
 impl Machine {
-    pub(super) fn new(directory: PathBuf, table: Table) -> Self {
+    pub(super) fn new(directory: PathBuf, table: Table, turn: Arc<Turn>) -> Self {
         let state = State {
             table,
             meta: Meta::default(),
@@ -43,7 +102,12 @@ impl Machine {
         };
         Self {
             state: Arc::new(Mutex::new(state)),
-            directory,
+            store: Arc::new(Mutex::new(Store {
+                directory,
+                snapshots: 0,
+                spare: Bytes::new(),
+            })),
+            turn,
         }
     }
 
@@ -64,22 +128,19 @@ impl Machine {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Creates the file for a snapshot. Its name shows that the snapshot is unfinished.
-    fn create_file(&self) -> io::Result<NamedTempFile> {
-        NamedTempFile::with_suffix_in(".new", &self.directory)
-    }
-
-    /// Makes a snapshot durable, and then the current snapshot. Blocks.
-    fn store(&self, mut file: NamedTempFile, snapshot: Snapshot) -> io::Result<()> {
-        file.write_all(&postcard::to_stdvec(&snapshot.meta).map_err(io::Error::other)?)?;
-        file.write_all(&snapshot.snapshot)?;
-        file.as_file().sync_all()?;
-        fs::rename(file.keep()?.1, self.directory.join("snapshot"))?;
-        File::open(&self.directory)?.sync_all()?;
+    /// Makes the result of `encode` durable, and then the current snapshot. Blocks.
+    fn store(
+        &self,
+        meta: Meta,
+        encode: impl FnOnce(&mut Store) -> io::Result<Bytes>,
+    ) -> io::Result<Snapshot> {
+        let mut store = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+        let snapshot = store.write(meta, encode)?;
         if self.snapshot_log_id() < snapshot.meta.last_log_id {
-            self.state().snapshot = Some(snapshot);
+            let previous = self.state().snapshot.replace(snapshot.clone());
+            store.spare = previous.map(|it| it.snapshot).unwrap_or_default();
         }
-        Ok(())
+        Ok(snapshot)
     }
 }
 
@@ -92,17 +153,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
             (state.meta.clone(), state.table.clone())
         };
         let machine = self.clone();
-        let build = move || {
-            let file = machine.create_file()?;
-            let snapshot = Snapshot {
-                meta,
-                snapshot: postcard::to_stdvec(&table)
-                    .map_err(io::Error::other)?
-                    .into(),
-            };
-            machine.store(file, snapshot.clone()).map(|()| snapshot)
-        };
-        spawn_blocking(build).await?
+        spawn_blocking(move || machine.store(meta, |store| store.encode(&table))).await?
     }
 }
 
@@ -122,6 +173,9 @@ impl RaftStateMachine<Types> for Machine {
         while let Some((entry, responder)) = entries.try_next().await? {
             let mut state = self.state();
             state.meta.last_log_id = Some(entry.log_id);
+            if (entry.log_id.index + self.turn.offset).is_multiple_of(self.turn.interval) {
+                self.turn.is_due.notify_one();
+            }
             match entry.payload {
                 EntryPayload::Normal(command) => state.table.store(&command.0),
                 EntryPayload::Membership(members) => {
@@ -144,11 +198,8 @@ impl RaftStateMachine<Types> for Machine {
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Bytes) -> io::Result<()> {
         let table = postcard::from_bytes(&snapshot).map_err(io::Error::other)?;
         let machine = self.clone();
-        let snapshot = Snapshot {
-            meta: meta.clone(),
-            snapshot,
-        };
-        spawn_blocking(move || machine.store(machine.create_file()?, snapshot)).await??;
+        let stored = meta.clone();
+        spawn_blocking(move || machine.store(stored, |_| Ok(snapshot))).await??;
         let mut state = self.state();
         (state.table, state.meta) = (table, meta.clone());
         Ok(())

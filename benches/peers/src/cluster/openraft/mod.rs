@@ -16,13 +16,14 @@ use bytes::Bytes;
 use openraft::{BasicNode, Config, Raft, SnapshotPolicy};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 
 use super::System;
 use super::member::{Member, Setup};
-use super::table::{COMMAND_BYTES, Table, writes_per_snapshot};
+use super::table::{COMMAND_BYTES, Table};
 use crate::Failure;
 use log::Log;
-use machine::Machine;
+use machine::{Machine, Turn};
 
 /// The interval of openraft's default `snapshot_policy`.
 pub(super) const DEFAULT_WRITES_PER_SNAPSHOT: u64 = 5000;
@@ -64,17 +65,16 @@ fn config(setup: &Setup) -> Config {
         ..Config::default()
     };
     let options = &setup.options;
-    let linger_ms = match setup.system {
-        System::OpenraftDefaults => return defaults,
-        System::OpenraftLingering => options.openraft_linger_ms,
-        _ => 0,
-    };
+    if setup.system == System::OpenraftDefaults {
+        return defaults;
+    }
     // The sizes of a message and of the log are quorate's.
     Config {
         heartbeat_min_interval: Some(defaults.heartbeat_interval),
         max_payload_entries: 4096,
-        api_batch_linger_ms: Some(linger_ms),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(writes_per_snapshot(options.keys)),
+        api_batch_linger_ms: Some(options.openraft_linger_ms),
+        // `start` triggers the snapshots.
+        snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: (16 << 20) / COMMAND_BYTES as u64,
         broadcast_submitted_on_append: Some(options.openraft_early_broadcast),
         ..defaults
@@ -86,7 +86,14 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
     std::fs::create_dir_all(&snapshots)?;
     let listener = TcpListener::bind(setup.addresses[&setup.id]).await?;
     let log = Log::create(&setup.directory)?;
-    let machine = Machine::new(snapshots, Table::new(setup.options.keys));
+    let interval = setup.case.writes_per_snapshot(&setup.options);
+    let turn = Arc::new(Turn {
+        interval,
+        offset: interval * setup.id / setup.addresses.len() as u64,
+        is_due: Notify::new(),
+    });
+    let table = Table::new(setup.case.keys(&setup.options));
+    let machine = Machine::new(snapshots, table, turn.clone());
     let node = Raft::new(
         setup.id,
         Arc::new(config(setup).validate()?),
@@ -96,6 +103,17 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
     )
     .await?;
     tokio::spawn(network::serve(listener, node.clone()));
+    if setup.system == System::OpenraftTuned {
+        let node = node.clone();
+        tokio::spawn(async move {
+            loop {
+                turn.is_due.notified().await;
+                if node.trigger().snapshot().await.is_err() {
+                    break;
+                }
+            }
+        });
+    }
     if setup.id == 1 {
         let members = setup
             .addresses

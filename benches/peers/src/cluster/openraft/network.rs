@@ -1,4 +1,4 @@
-//! openraft's network: postcard messages in length-delimited frames over TCP.
+//! openraft's network: postcard messages with a checksum, in length-delimited frames over TCP.
 //!
 //! A replication stream has a connection of its own, and sends each append without waiting for
 //! earlier responses. Messages that are ready together share a write. openraft sends each heartbeat
@@ -54,13 +54,18 @@ fn framed(socket: TcpStream) -> io::Result<Connection> {
 }
 
 fn encode(message: &impl Serialize) -> io::Result<Bytes> {
-    postcard::to_stdvec(message)
-        .map(Bytes::from)
-        .map_err(io::Error::other)
+    let mut frame = postcard::to_stdvec(message).map_err(io::Error::other)?;
+    frame.extend(crc32c::crc32c(&frame).to_le_bytes());
+    Ok(frame.into())
 }
 
 fn decode<T: DeserializeOwned>(frame: io::Result<BytesMut>) -> io::Result<T> {
-    postcard::from_bytes(&frame?).map_err(io::Error::other)
+    match frame?.split_last_chunk() {
+        Some((message, checksum)) if crc32c::crc32c(message).to_le_bytes() == *checksum => {
+            postcard::from_bytes(message).map_err(io::Error::other)
+        }
+        _ => Err(io::Error::other("a frame has a wrong checksum")),
+    }
 }
 
 /// Serves the connections of the other members.

@@ -42,6 +42,11 @@ const DISK_BYTES: u64 = 256 << 20;
 /// The time in which the writers connect, and TCP leaves slow start.
 const WARM_UP: Duration = Duration::from_secs(1);
 const HEALTHY_TIME: Duration = Duration::from_secs(2);
+/// The clients and the figures of the summary. These clients show what the cluster itself does.
+const SUMMARY_POLICIES: [&str; 2] = [DEFAULT_POLICY, HEALTHY_POLICY];
+const SUMMARY_FIGURES: [&str; 2] = [Timeline::FIGURES[0], Timeline::FIGURES[2]];
+const DEFAULT_POLICY: &str = "default";
+const HEALTHY_POLICY: &str = "healthy members";
 
 /// The configuration of a client.
 struct Policy {
@@ -59,13 +64,17 @@ fn policies(kind: Kind) -> [Policy; 2] {
     };
     if kind == Kind::Library {
         [
-            policy("default", ClientConfig::default().attempt_timeout, true),
+            policy(
+                DEFAULT_POLICY,
+                ClientConfig::default().attempt_timeout,
+                true,
+            ),
             policy("attempts of 1 s", SHORT_TIMEOUT, true),
         ]
     } else {
         [
             policy("all members", SHORT_TIMEOUT, true),
-            policy("healthy members", SHORT_TIMEOUT, false),
+            policy(HEALTHY_POLICY, SHORT_TIMEOUT, false),
         ]
     }
 }
@@ -78,11 +87,12 @@ struct Round {
     effect: String,
 }
 
-/// Publishes the table of all chosen faults and roles.
+/// Publishes the table of all chosen faults and roles, and its summary for the manual.
 pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
     let options = comparison.options;
     let library = Program::library(options, Duration::ZERO)?;
     let mut table = Table::new("faulty", &["fault", "member", "server", "client"]);
+    let mut summary = Table::new("faulty-leader", &["fault", "server"]);
     let with_roles = |&fault| options.roles.iter().map(move |&role| (fault, role));
     let cases = options.faults.iter().flat_map(with_roles);
     for (_, (fault, role)) in rounds(options.rounds.get(), cases) {
@@ -107,11 +117,18 @@ pub fn measure(comparison: &mut Comparison<'_>) -> Result<(), Failure> {
                 let row = [&labels[..], &[policy.name]].concat();
                 for (figure, value) in iter::zip(Timeline::FIGURES, values) {
                     table.record(&row, figure, *value);
+                    if matches!(role, Role::Leader)
+                        && SUMMARY_POLICIES.contains(&policy.name)
+                        && SUMMARY_FIGURES.contains(&figure)
+                    {
+                        summary.record(&[labels[0], labels[2]], figure, *value);
+                    }
                 }
             }
         }
     }
-    Ok(table.publish()?)
+    table.publish()?;
+    Ok(summary.publish()?)
 }
 
 /// Returns the name of `value` on the command line, with spaces between its words.
