@@ -30,7 +30,12 @@ const BACKLOG: usize = 100_000;
 pub(crate) async fn run(setup: &Setup) -> Result<(), Failure> {
     match setup.id {
         SPARE => serve(async |job| operate(setup, job).await).await,
-        CALLER => serve(async |job| call(setup, job).await).await,
+        CALLER => {
+            let addresses = setup.client_addresses();
+            let config = ClientConfig::default();
+            let client = Client::connect(CLUSTER, addresses, client_secret()?, config);
+            serve(async |job| call(client.clone(), job).await).await
+        }
         id => {
             let node = Node::builder(CLUSTER, id, MEMBERS, Store::default())
                 .storage(FileLog::open(setup.directory.join(id.to_string()))?)
@@ -130,24 +135,19 @@ async fn deliver(node: &Node<Store>, job: Job) -> Result<Outcome, Failure> {
 }
 
 /// Runs a job in the process of the remote callers, which share one `Client`.
-async fn call(setup: &Setup, job: Job) -> Result<Outcome, Failure> {
-    let connect = async || {
-        let addresses = setup.client_addresses();
-        let config = ClientConfig::default();
-        let client = Client::<Store>::connect(CLUSTER, addresses, client_secret()?, config);
-        client.execute(&put(0)).await?;
-        Ok::<_, Failure>(client)
-    };
+async fn call(client: Client<Store>, job: Job) -> Result<Outcome, Failure> {
+    // Opens the session before the timing begins.
+    client.execute(&put(0)).await?;
     match job.operation {
         Operation::Execute => {
-            job.call(connect().await?, |client, _, number| async move {
+            job.call(client, |client, _, number| async move {
                 Ok(client.execute(&put(number)).await?)
             })
             .await
         }
         #[cfg(feature = "unreleased")]
         Operation::ExecuteWithKey => {
-            job.call(connect().await?, |client, _, number| async move {
+            job.call(client, |client, _, number| async move {
                 let key = IdempotencyKey::new(idempotency_key(number))?;
                 client.execute_with_key(&key, &put(number)).await?;
                 Ok(())
@@ -155,7 +155,7 @@ async fn call(setup: &Setup, job: Job) -> Result<Outcome, Failure> {
             .await
         }
         Operation::Query => {
-            job.call(connect().await?, |client, _, number| async move {
+            job.call(client, |client, _, number| async move {
                 client.query(&request_key(number)).await?;
                 Ok(())
             })

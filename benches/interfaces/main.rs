@@ -39,7 +39,8 @@ struct Options {
     /// Number of measurements for each figure.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
-    /// Duration of a measurement on loopback, in milliseconds. With a delay, it is twice as long.
+    /// Duration of a measurement on loopback, in milliseconds. With a delay, it is three times as
+    /// long.
     #[arg(long, default_value_t = 600)]
     millis: u32,
     /// Sizes of the state for the operator's commands. The baseline runs only the first size.
@@ -83,7 +84,7 @@ impl Results {
         for cluster in &mut clusters {
             cluster.prepare()?;
         }
-        let factor = if scenario.round_trip.is_zero() { 1 } else { 2 };
+        let factor = if scenario.round_trip.is_zero() { 1 } else { 3 };
         for &(operation, load) in &scenario.cases {
             let load = load.min(options.callers_max.max(scenario.megabytes));
             let labels = scenario.labels(operation, load);

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use futures::future::try_join_all;
 use quorate::host::SharedFileLog;
 use quorate::{Host, Raft};
 use quorate_partitions::{Partition, Partitions, RemotePartitions};
 use quorate_test_base::Failure;
 use quorate_transactions::{Table, Tablet};
+use tokio::sync::OnceCell;
 
 use crate::job::{
     CALLER, CLUSTER, Job, MEMBERS, Operation, Outcome, SPARE, Setup, client_access, client_secret,
@@ -16,6 +18,8 @@ use crate::store::{VALUE_BYTES, Values, fill, key, put};
 
 /// Number of hash partitions.
 const PARTITIONS: u32 = 16;
+/// A number of keys that reach each hash partition.
+const KEYS_OF_ALL_PARTITIONS: u64 = 64;
 
 async fn start_host(setup: &Setup) -> Result<Host<Raft>, Failure> {
     let directory = setup.directory.join(setup.id.to_string());
@@ -46,10 +50,12 @@ async fn connect<S: Partition>(setup: &Setup) -> Result<RemotePartitions<S>, Fai
 /// Runs the process of `setup`, for the partitioned map.
 pub(crate) async fn run_partitions(setup: &Setup) -> Result<(), Failure> {
     if setup.id == CALLER {
+        let remote = OnceCell::new();
         return serve(async |job| {
-            let remote = connect::<Values>(setup).await?;
-            futures::future::try_join_all((0..64).map(|it| remote.propose(put(it)))).await?;
-            job.call(remote, |remote, _, number| async move {
+            let remote = remote.get_or_try_init(|| connect::<Values>(setup)).await?;
+            // Connects to the leaders before the timing begins.
+            try_join_all((0..KEYS_OF_ALL_PARTITIONS).map(|it| remote.propose(put(it)))).await?;
+            job.call(remote.clone(), |remote, _, number| async move {
                 Ok(remote.propose(put(number)).await?)
             })
             .await
@@ -118,9 +124,12 @@ async fn execute(
 /// Runs the process of `setup`, for the table.
 pub(crate) async fn run_table(setup: &Setup) -> Result<(), Failure> {
     if setup.id == CALLER {
+        let table = OnceCell::new();
+        let open = async || Ok::<_, Failure>(Table::remote(connect(setup).await?)?);
         return serve(async |job| {
-            let table = Table::remote(connect(setup).await?)?;
-            job.call(table, transact).await
+            let table = table.get_or_try_init(open).await?;
+            table.read((0..KEYS_OF_ALL_PARTITIONS).map(key)).await?;
+            job.call(table.clone(), transact).await
         })
         .await;
     }
@@ -135,7 +144,7 @@ pub(crate) async fn run_table(setup: &Setup) -> Result<(), Failure> {
     serve(async |job| {
         if job.operation == Operation::Settle {
             partitions.ready().await?;
-            table.read((0..64).map(key)).await?;
+            table.read((0..KEYS_OF_ALL_PARTITIONS).map(key)).await?;
             return Ok(Outcome::Done);
         }
         job.call(table.clone(), transact).await

@@ -19,6 +19,7 @@ use crate::project::Project;
 
 /// The options of `cargo xtask bench`.
 #[derive(Args)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct Options {
     /// The sections to run. The default is all sections.
     #[arg(value_name = "SECTION", value_parser = PossibleValuesParser::new(SECTIONS.map(|it| it.name)))]
