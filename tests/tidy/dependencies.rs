@@ -187,13 +187,14 @@ const COMMON: [&str; 7] = [
 
 /// Programs, tests and benchmarks. No crate builds on them, so they may depend on any workspace
 /// crate.
-const LEAVES: [&str; 22] = [
+const LEAVES: [&str; 23] = [
     "quorate-tests",
     "released",
     "tidy",
     "nemesis",
     "xtask",
     "benches",
+    "interfaces",
     "quorate-network",
     "quorate-test-base",
     "examples",

@@ -14,8 +14,8 @@ const QUEUEING_DELAY: Duration = Duration::from_millis(50);
 const SMALL_STATE_KEYS: u32 = 1000;
 /// The log between two snapshots of a small state, which is quorate's default.
 const SMALL_STATE_INTERVAL_BYTES: u64 = 64 << 20;
-/// The log between two snapshots of a large state, as a multiple of a snapshot. This too is
-/// quorate's default.
+/// The log between two snapshots of a large state, as a multiple of a snapshot. quorate's
+/// default rounds this size up.
 const LARGE_STATE_INTERVAL_FACTOR: u64 = 4;
 
 /// A state, a runtime and a load.
