@@ -1,4 +1,4 @@
-//! The program of `docs/operating.md`.
+//! The program of `docs/getting-started.md`.
 
 use std::process::ExitCode;
 

@@ -3,7 +3,7 @@
 //! | name | shows |
 //! |---|---|
 //! | `counter` | three nodes in a single process |
-//! | `counter_service` | the counter as a server, for the tutorial on operating; needs `--features service` |
+//! | `counter_service` | the counter as a server, for the tutorials; needs `--features service` |
 //! | `counter_tcp` | a counter over TCP, with logs in files, through a restart |
 //! | `key_value` | a complete service: nodes in separate processes, and an exactly-once client |
 //! | `tenants` | a group for each tenant, on three hosts that each have one directory and one port for clients |
@@ -11,6 +11,7 @@
 //! | `leader_job` | a job that only the leader runs, with a fencing token |
 //! | `custom_storage` | a custom log storage, and its conformance suite |
 //! | `custom_transport` | a custom transport over Unix sockets, and its conformance suite |
+//! | `custom_engine` | a custom engine for a cluster of one node |
 //! | `simulate` | a search for bugs in simulated clusters |
 //!
 //! Because of additional dependencies, some examples are separate packages.

@@ -10,20 +10,17 @@ macro_rules! pages {
 
 pages! {
     backup "backup",
-    #[cfg(feature = "tls")] clients "clients",
+    clients "clients",
     configuration "configuration",
-    custom_parts "custom-parts",
     deployment "deployment",
     discovery "discovery",
-    #[cfg(feature = "paxos")] engines "engines",
     events "events",
-    getting_started "getting-started",
     groups "groups",
     membership "membership",
     metrics "metrics",
     monitoring "monitoring",
-    requests "requests",
     security "security",
-    #[cfg(feature = "json")] state_machine "state-machine",
+    state_machine "state-machine",
+    testing_a_service "testing-a-service",
     upgrading "upgrading",
 }

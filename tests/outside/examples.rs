@@ -46,6 +46,11 @@ fn counter_on_custom_storage_reads_42() {
     assert_eq!(last_line("custom_storage"), "42");
 }
 
+#[test]
+fn counter_on_custom_engine_reads_42() {
+    assert_eq!(stdout_of("custom_engine"), "42\n");
+}
+
 #[cfg(all(feature = "paxos", feature = "tcp", feature = "file"))]
 #[test]
 fn registers_with_killed_process_count_to_31() {

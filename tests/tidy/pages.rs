@@ -292,8 +292,8 @@ fn tutorial_matches_service_example() {
     let example = page("examples/counter_service.rs");
     let (_, program) = example.split_once("\n\n").expect("a module comment");
     assert!(
-        page("docs/operating.md").contains(&format!("```rust,no_run\n{program}```")),
-        "docs/operating.md shows another program"
+        page("docs/getting-started.md").contains(&format!("```rust,no_run\n{program}```")),
+        "docs/getting-started.md shows another program"
     );
 }
 

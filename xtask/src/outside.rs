@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use xshell::{Shell, cmd};
+use xshell::{Shell, TempDir, cmd};
 
 use crate::project::{ENGINES, Project, require};
 use crate::server::Server;
 use crate::suites::TestBuild;
+
+const GETTING_STARTED: &str = "docs/getting-started.md";
+const OPERATING: &str = "docs/operating.md";
 
 /// Runs `tests/released/check` with the programs of the test build.
 pub(crate) fn released(project: &Project) -> Result<()> {
@@ -56,10 +59,14 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     Ok(())
 }
 
-/// Runs the tutorial on operating on each of `engines`, with the example that has its program.
+/// Runs the first tutorial, and the tutorial on operating on each of `engines`, with the example
+/// that has their program.
 pub(crate) fn tutorial(project: &Project, engines: &[&str]) -> Result<()> {
     let TestBuild { programs, .. } = TestBuild::new(project)?;
     let counter = programs.join("examples/counter_service");
+    let sh = project.shell()?;
+    sh.set_var("COUNTER_ENGINE", "raft");
+    get_started(&sh, counter.as_std_path())?;
     for engine in engines {
         let sh = project.shell()?;
         sh.set_var("COUNTER_ENGINE", engine);
@@ -75,7 +82,7 @@ pub(crate) fn from_git(project: &Project) -> Result<()> {
     let url = commit_working_tree(&sh, directory.path())?;
     let dependency = format!("{{ git = {url:?} }}");
     run_counter(project, directory.path(), &dependency, "")?;
-    run_service(project, &directory.path().join("counter"), &dependency)
+    run_service(project, &directory.path().join("counter"))
 }
 
 /// Installs quorate-kv from a git URL.
@@ -119,8 +126,7 @@ fn code_blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a
     blocks.filter_map(move |block| Some(block.strip_prefix(language)?.split_once('\n')?.1))
 }
 
-/// Builds the program of `docs/getting-started.md`, and counts on three nodes while a node is
-/// killed.
+/// Builds the program of `docs/getting-started.md`, and runs the commands of that page.
 pub(crate) fn run_counter(
     project: &Project,
     directory: &Path,
@@ -128,7 +134,7 @@ pub(crate) fn run_counter(
     patches: &str,
 ) -> Result<()> {
     let sh = project.shell()?;
-    let page = sh.read_file("docs/getting-started.md")?;
+    let page = sh.read_file(GETTING_STARTED)?;
     let program = code_blocks(&page, "rust")
         .next()
         .context("docs/getting-started.md has no program")?;
@@ -142,9 +148,8 @@ edition = "2024"
 
 [dependencies]
 quorate = {dependency}
+quorate-service = {dependency}
 serde = {{ version = "1", features = ["derive"] }}
-tokio = {{ version = "1", features = ["full"] }}
-tracing-subscriber = "0.3"
 
 {patches}"#
     );
@@ -153,49 +158,21 @@ tracing-subscriber = "0.3"
     sh.write_file("Cargo.toml", manifest)?;
     sh.copy_file(project.root().join("Cargo.lock"), ".")?;
     cmd!(sh, "cargo build -q").run()?;
-
     let counter = project.target().join("debug/counter");
-    let start = |id: &str| {
-        Server::start(
-            cmd!(sh, "{counter} {id}"),
-            &directory.join(format!("node-{id}.log")),
-        )
-    };
-    let first = start("1")?;
-    let _second = start("2")?;
-    let _third = start("3")?;
-    let add = |amount: &str, total: u64| {
-        let printed = cmd!(sh, "{counter} add {amount}").read()?;
-        ensure!(
-            printed == format!("the counter is {total}"),
-            "`counter add {amount}` printed {printed:?}"
-        );
-        Ok(())
-    };
-    add("40", 40)?;
-    drop(first);
-    add("2", 42)
+    get_started(&project.shell()?, counter.as_std_path())
 }
 
-/// Builds the program of `docs/operating.md` in the crate of the first tutorial, and operates it on
-/// each engine. Only a Cargo feature selects the engine.
-fn run_service(project: &Project, counter: &Path, dependency: &str) -> Result<()> {
+/// Builds the crate of the first tutorial with each engine, and operates it. Only a Cargo feature
+/// selects the engine.
+fn run_service(project: &Project, counter: &Path) -> Result<()> {
     let sh = project.shell()?;
-    let page = sh.read_file("docs/operating.md")?;
-    let program = code_blocks(&page, "rust")
-        .next()
-        .context("docs/operating.md has no program")?;
+    let page = sh.read_file(OPERATING)?;
     let features = code_blocks(&page, "toml")
         .find(|block| block.starts_with("[features]"))
         .context("docs/operating.md has no features")?;
     sh.change_dir(counter);
-    let dependencies = format!("{features}\n\n[dependencies]\nquorate-service = {dependency}");
-    sh.write_file(
-        "Cargo.toml",
-        sh.read_file("Cargo.toml")?
-            .replace("[dependencies]", &dependencies),
-    )?;
-    sh.write_file("src/main.rs", program)?;
+    let manifest = sh.read_file("Cargo.toml")?;
+    sh.write_file("Cargo.toml", format!("{manifest}\n{features}\n"))?;
     let built = project.target().join("debug/counter");
     for engine in ENGINES {
         let feature = (engine != "raft").then(|| format!("--features={engine}"));
@@ -206,19 +183,49 @@ fn run_service(project: &Project, counter: &Path, dependency: &str) -> Result<()
     Ok(())
 }
 
-/// Runs the commands of `docs/operating.md` from the first start on, with the program `counter`.
-/// Fails unless the program runs on `engine`.
-fn operate(sh: &Shell, counter: &Path, engine: &str) -> Result<()> {
-    require(sh, &["bash", "curl", "timeout"])?;
-    let page = sh.read_file("docs/operating.md")?;
+/// Runs the commands of `docs/getting-started.md` that follow the build, with the program `counter`.
+fn get_started(sh: &Shell, counter: &Path) -> Result<()> {
+    let page = sh.read_file(GETTING_STARTED)?;
     let (_, steps) = page
-        .split_once("\n## First start")
-        .context("docs/operating.md has no first start")?;
+        .split_once("\ncounter dev\n```")
+        .context("docs/getting-started.md does not run `counter dev`")?;
+    let (with_dev, with_serve) = steps
+        .split_once("\nStop `counter dev`")
+        .context("docs/getting-started.md does not stop `counter dev`")?;
+    let commands = format!(
+        "counter dev > dev.log 2>&1 & dev=$!\n{}\nkill $dev; wait $dev\n{}",
+        commands_of(with_dev),
+        commands_of(with_serve)
+    );
+    run_commands(sh, counter, &commands).map(drop)
+}
+
+/// Runs the commands of `docs/operating.md` with the program `counter`. Fails unless the program runs
+/// on `engine`.
+fn operate(sh: &Shell, counter: &Path, engine: &str) -> Result<()> {
+    let commands = commands_of(&sh.read_file(OPERATING)?);
+    let _directory = run_commands(sh, counter, &commands)?;
+    for log in ["demo-1.log", "demo-2-1.log"] {
+        ensure!(
+            sh.read_file(log)?.contains(&format!("(engine {engine},")),
+            "{log} does not name the engine {engine}"
+        );
+    }
+    Ok(())
+}
+
+fn commands_of(page: &str) -> String {
+    code_blocks(page, "sh").collect::<Vec<_>>().join("\n")
+}
+
+/// Runs the `commands` of a tutorial with the program `counter`, and checks the counts that they
+/// print. Changes to a new directory, and returns that directory.
+fn run_commands(sh: &Shell, counter: &Path, commands: &str) -> Result<TempDir> {
+    require(sh, &["bash", "curl", "timeout"])?;
     let directory = sh.create_temp_dir()?;
     sh.change_dir(directory.path());
     cmd!(sh, "ln -s {counter} counter").run()?;
 
-    let commands = code_blocks(steps, "sh").collect::<Vec<_>>().join("\n");
     let script = format!(
         "PATH=$PWD:$PATH\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\ntrap 'tail -n 30 *.log >&2' ERR\n{commands}\n"
     );
@@ -235,11 +242,5 @@ fn operate(sh: &Shell, counter: &Path, engine: &str) -> Result<()> {
         !printed.is_empty() && printed == expected,
         "the counter was {printed:?} instead of {expected:?}"
     );
-    for log in ["demo-1.log", "demo-2-1.log"] {
-        ensure!(
-            sh.read_file(log)?.contains(&format!("(engine {engine},")),
-            "{log} does not name the engine {engine}"
-        );
-    }
-    Ok(())
+    Ok(directory)
 }

@@ -64,7 +64,7 @@ const STEPS: &[Step] = &[
     step(Ci, Foreground, "simulation", simulation::sample, "a fixed range of seeds on each engine"),
     step(Ci, Foreground, "nemesis", nemesis::short, "faults in real processes of the bank, the carts, partitions on disk, kv, quorate-etcd and SQLite"),
     step(Ci, Foreground, "released", outside::released, "programs and data of all releases, and rolling upgrades from the last release"),
-    step(Ci, Foreground, "tutorial", |project| outside::tutorial(project, &["raft", "paxos"]), "the commands of the tutorial on operating, with real processes, on Raft and leaderless Paxos"),
+    step(Ci, Foreground, "tutorial", |project| outside::tutorial(project, &["raft", "paxos"]), "the commands of the two tutorials, with real processes; the second on Raft and leaderless Paxos"),
 
     step(Full, Background, "features", lint::features, "clippy on the library with each feature alone, on each program alone, and on a service with and without TLS"),
     step(Full, Background, "features-all-targets", lint::features_of_all_targets, "clippy on tests, examples and benchmarks with each feature alone, and on each package alone"),

@@ -13,8 +13,8 @@
 //! environment variables or a TOML file. It also runs a cluster for development, calls the service,
 //! and has the operator's commands.
 //!
-//! Start at `Service`. A program with its own `main` starts at `MemberSetup`. The pages "Operating a
-//! cluster" and "A service's program" in quorate's manual describe both.
+//! Start at `Service`. A program with its own `main` starts at `MemberSetup`. The pages "A
+//! service's program" and "Embedding a node" in quorate's manual describe both.
 //!
 //! | feature | adds |
 //! |---|---|
@@ -87,8 +87,11 @@ pub use crate::state::State;
 /// The pages of the manual about this crate, whose code blocks are doctests.
 #[cfg(all(doctest, feature = "program"))]
 mod manual {
-    #[doc = include_str!("../../../docs/operating.md")]
-    struct Operating;
+    #[cfg(feature = "tonic")]
+    #[doc = include_str!("../../../docs/embedding.md")]
+    struct Embedding;
+    #[doc = include_str!("../../../docs/getting-started.md")]
+    struct GettingStarted;
     #[doc = include_str!("../../../docs/service.md")]
     struct Service;
 }

@@ -1,5 +1,5 @@
 //! Runs your partitions on simulated hosts with faults, while ranges split and replicas move. It is
-//! the counterpart of [`quorate_testkit::service`], and `docs/testing-a-service.md` has an example.
+//! the counterpart of [`quorate_testkit::service`], and the [crate's root](crate) has an example.
 //!
 //! # What a seed runs
 //!
