@@ -43,7 +43,7 @@ enum Task {
     /// Runs the benchmarks, and writes their tables and plots into the manual. Needs Linux, root
     /// and an idle machine.
     Bench(bench::publish::Options),
-    /// Prints the size of each crate, beside its size in the last release.
+    /// Prints the size of each crate and of each page of the manual, beside the last release.
     Size {
         /// The commit to compare with.
         #[arg(long, value_name = "COMMIT", default_value = size::LAST_RELEASE)]

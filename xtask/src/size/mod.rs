@@ -1,7 +1,9 @@
-//! `cargo xtask size`: the size of each crate, beside its size in a release.
+//! `cargo xtask size`: the size of each crate and of each page of the manual, beside its size in a
+//! release.
 //!
 //! The report shows a reviewer how much a change has added. No step fails because of it.
 
+mod manual;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +49,8 @@ pub(crate) fn report(project: &Project, base: &str) -> Result<()> {
         print_row(name, cells(of(&current), of(&before)));
     }
     print_row("all", cells(total(&current), total(&before)));
-    Ok(())
+    println!();
+    manual::report(project.root(), base_root)
 }
 
 fn total(sizes: &Sizes) -> Size {
