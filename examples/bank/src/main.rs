@@ -1,5 +1,5 @@
 //! A bank whose accounts are in a partitioned table. `docs/transactions-tutorial.md` runs it on three
-//! hosts, and then on five.
+//! hosts.
 //!
 //! | module | contents |
 //! |---|---|

@@ -43,7 +43,7 @@
 //!   decides the membership. A machine at a new address may run on an older image of a member's
 //!   disk, so by default an operator confirms each move: see [`DiscoveryConfig::follow_moves`].
 //!
-//! `docs/discovery.md` has the procedures, and examples for three machines and for Kubernetes.
+//! `docs/discovery.md` has the procedures for operators.
 
 mod addresses;
 mod agent;

@@ -16,6 +16,9 @@ impl<S: Partition> Partitions<S> {
     /// A host that runs again on an empty disk is not among the `lost` hosts. The plan takes its
     /// missing logs into account.
     ///
+    /// The plan assumes majority quorums. With the Paxos engines it chooses the longest log without
+    /// a gap, which may lack a value that only another survivor has accepted.
+    ///
     /// # Errors
     /// [`Error::Refused`] if a lost host responds to any other host, or is not in the map.
     /// [`Error::Unavailable`] if another host does not respond, or if a surviving replica of a lost
