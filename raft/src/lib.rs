@@ -97,9 +97,6 @@
 //! These limits are inherent in Raft: the election restriction is what guarantees leader
 //! completeness. Multi-Paxos recovers from more partial partitions.
 //!
-//! [`incidents`] lists bugs of other Raft implementations, with the tests that would catch each bug
-//! here.
-//!
 //! # Source layout
 //!
 //! | module | content |
@@ -125,9 +122,6 @@
     clippy::disallowed_methods,
     clippy::disallowed_types
 )]
-
-#[doc = include_str!("../incidents.md")]
-pub mod incidents {}
 
 mod change;
 mod config;

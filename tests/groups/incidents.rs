@@ -1,5 +1,5 @@
 //! Scripted reproductions of incidents in other multi-group systems, with all checkers enabled.
-//! `docs/dev/incidents.md` lists the reports.
+//! The reports come from `TiKV`, `CockroachDB` and dragonboat.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

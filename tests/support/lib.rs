@@ -9,7 +9,7 @@ pub mod counters;
 pub mod engines;
 pub mod faulty_log;
 pub mod first_process;
-pub mod flag_reference;
+pub mod help;
 pub mod http;
 pub mod jobs;
 #[cfg(target_os = "linux")]

@@ -89,9 +89,13 @@ fn missing_parts(package: &Package) -> Vec<String> {
         .collect()
 }
 
-/// Returns the links of `readme` that would not work on crates.io: relative links, and links to a
-/// file on docs.rs that its package lacks.
-fn dead_links<'a>(readme: &'a str, published: &[Package]) -> Vec<&'a str> {
+/// Returns the links of `readme` that would not work on crates.io: links to a file on docs.rs that
+/// its package lacks, and relative links unless `is_relative_allowed`.
+fn dead_links<'a>(
+    readme: &'a str,
+    published: &[Package],
+    is_relative_allowed: bool,
+) -> Vec<&'a str> {
     let works = |link: &str| {
         let on_docs_rs = link
             .strip_prefix("https://docs.rs/crate/")
@@ -100,7 +104,8 @@ fn dead_links<'a>(readme: &'a str, published: &[Package]) -> Vec<&'a str> {
             Some((name, path)) => published
                 .iter()
                 .any(|package| package.name.as_str() == name && read(package, path).is_some()),
-            None => link.starts_with("https://") || link.starts_with('#'),
+            None if link.contains(':') => link.starts_with("https://"),
+            None => link.starts_with('#') || is_relative_allowed,
         }
     };
     links(readme).filter(|link| !works(link)).collect()
@@ -143,11 +148,15 @@ fn every_package_has_licences_and_metadata() {
 #[test]
 fn links_of_every_readme_work_on_crates_io() {
     let published = published();
+    // crates.io resolves a relative link in the package's `repository`, and `no_link_is_broken`
+    // checks its target. The workspace gets that address before the first publication.
+    let has_address = page("Cargo.toml").contains("\nrepository = ");
     let mut violations = Vec::new();
     for package in &published {
+        let is_relative_allowed = package.repository.is_some() || !has_address;
         let path = package.readme.as_ref().expect("a README");
         let readme = read(package, path.as_str()).expect("the README exists");
-        for link in dead_links(&readme, &published) {
+        for link in dead_links(&readme, &published, is_relative_allowed) {
             violations.push(format!(
                 "{}: {path} links to {link}, which would not work on crates.io",
                 package.name
@@ -210,10 +219,12 @@ fn relative_link_and_link_to_missing_file_are_reported() {
     let readme = format!(
         "[a](../a.md) [b](#b) [c](https://example.org) [d]({docs_rs}/README.md) [e]({missing})"
     );
+    let published = published();
     assert_eq!(
-        dead_links(&readme, &published()),
+        dead_links(&readme, &published, false),
         ["../a.md", missing.as_str()]
     );
+    assert_eq!(dead_links(&readme, &published, true), [missing.as_str()]);
 }
 
 #[test]

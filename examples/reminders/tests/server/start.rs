@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_tests::ports::consecutive_ports;
 use quorate_tests::process::{RERUN, output_of};
 use quorate_tests::process_cluster::ProcessCluster;
-use quorate_tests::{flag_reference, http};
+use quorate_tests::{help, http};
 use serde_json::Value;
 
 use crate::cluster::{PROGRAM, RemindersCluster};
@@ -204,7 +204,7 @@ fn help_of_each_command_is_wrapped() {
 #[test]
 fn help_of_serve_has_usual_flags_and_config_has_all() {
     let rare = ["--client-read-ca"];
-    flag_reference::assert_help_of_serve_is_short(PROGRAM, &["--gateway-listen"], &rare);
+    help::assert_help_of_serve_is_short(PROGRAM, &["--gateway-listen"], &rare);
     let config = output_of(Command::new(PROGRAM).arg("config")).unwrap();
     for key in ["#data = ", "#client-read-ca = ", "#heartbeat = "] {
         assert!(config.contains(key), "{key}");
@@ -214,7 +214,7 @@ fn help_of_serve_has_usual_flags_and_config_has_all() {
 #[test]
 fn help_lists_commands_under_headings() {
     let help = output_of(Command::new(PROGRAM).arg("--help")).unwrap();
-    let heading = |name| flag_reference::heading_of(&help, name).unwrap();
+    let heading = |name| help::heading_of(&help, name).unwrap();
     assert_eq!(
         ["serve", "call", "add"].map(heading),
         ["Run", "Requests", "Membership"]
@@ -244,16 +244,4 @@ fn program_without_domain_logic_has_at_most_40_lines() {
     let lines = include_str!("../../src/main.rs").lines().map(str::trim);
     let code = lines.filter(|line| !line.is_empty() && !line.starts_with("//"));
     assert!(code.count() <= 40);
-}
-
-#[test]
-fn reference_of_flags_is_current() {
-    // The page of `quorate` has the other commands.
-    let is_listed = |name: &str| {
-        matches!(
-            name,
-            "serve" | "dev" | "config" | "call" | "query" | "log" | "replay" | "rehearse"
-        )
-    };
-    flag_reference::assert_flags_current("service", "reminders", PROGRAM, is_listed);
 }

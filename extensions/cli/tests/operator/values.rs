@@ -53,16 +53,10 @@ async fn durations_and_sizes_take_units() {
     );
 }
 
-#[cfg(all(feature = "raft", feature = "multi-paxos", feature = "paxos"))]
-#[test]
-fn reference_of_flags_is_current() {
-    quorate_tests::flag_reference::assert_flags_current("quorate", "quorate", QUORATE, |_| true);
-}
-
 #[tokio::test]
 async fn help_lists_each_command_under_a_heading() {
     let (_, help) = quorate("", "--help").await;
-    let heading = quorate_tests::flag_reference::heading_of(&help, "status");
+    let heading = quorate_tests::help::heading_of(&help, "status");
     assert_eq!(heading.as_deref(), Some("Monitoring"));
     // That heading has the commands that no other heading lists.
     assert!(!help.contains("Service:"), "{help}");

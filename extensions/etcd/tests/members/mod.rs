@@ -249,13 +249,3 @@ async fn token_is_valid_at_every_member_across_restarts() {
         cluster.put(id, "key".to_owned()).await;
     }
 }
-
-#[test]
-fn reference_of_flags_is_current() {
-    quorate_tests::flag_reference::assert_flags_current(
-        "etcd",
-        "quorate-etcd",
-        processes::PROGRAM,
-        |_| true,
-    );
-}

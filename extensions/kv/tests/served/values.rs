@@ -130,20 +130,9 @@ fn data_of_a_cluster_name_with_whitespace_still_opens() {
     );
 }
 
-#[cfg(all(feature = "raft", feature = "multi-paxos", feature = "paxos"))]
-#[test]
-fn reference_of_flags_is_current() {
-    quorate_tests::flag_reference::assert_flags_current(
-        "kv",
-        "quorate-kv",
-        crate::processes::KV,
-        |command| matches!(command, "serve" | "dev" | "client"),
-    );
-}
-
 #[test]
 fn help_of_serve_has_only_usual_flags() {
-    quorate_tests::flag_reference::assert_help_of_serve_is_short(
+    quorate_tests::help::assert_help_of_serve_is_short(
         crate::processes::KV,
         &["--listen", "--requirepass-file"],
         &["--key-bytes-max", "--scrub-rate"],

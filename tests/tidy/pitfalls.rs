@@ -1,11 +1,11 @@
-//! Checks `raft/incidents.md` and `paxos/src/pitfalls.rs`, which list bugs of other
-//! implementations. Each row must name existing tests or give a reason why it needs none. Each
-//! seeded bug in a row must be in the catalogue, whose bugs `tests/mutations` must all detect.
+//! Checks `paxos/src/pitfalls.rs`, which lists bugs of other implementations. Each row must name
+//! existing tests or give a reason why it needs none. Each seeded bug in a row must be in the
+//! catalogue, whose bugs `tests/mutations` must all detect.
 
 use crate::assert_none;
 use crate::tree::{Source, files, in_backticks, page, root};
 
-/// A table row: its number, the tests or the reason that rule out the incident, and the names of
+/// A table row: its number, the tests or the reason that rule out the pitfall, and the names of
 /// seeded bugs.
 struct Row<'a> {
     number: &'a str,
@@ -30,17 +30,15 @@ fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
     rows.filter(|row| row.number.ends_with(|last: char| last.is_ascii_digit()))
 }
 
-/// Returns true if `name` exists. It may be `module::test` in Raft's protocol tests,
-/// `path/file.rs::test`, a path, or a function name.
+/// Returns true if `name` exists. It may be `path/file.rs::test`, a path, or a function name.
 fn exists(name: &str, sources: &[Source]) -> bool {
     let Some((place, test)) = name.split_once("::") else {
         return root().join(name).exists()
             || sources.iter().any(|source| source.has_function(name));
     };
-    let module_path = format!("raft/tests/protocol/{place}.rs");
     sources
         .iter()
-        .any(|source| [place, &module_path].contains(&&*source.path) && source.has_function(test))
+        .any(|source| source.path == place && source.has_function(test))
 }
 
 fn violations(row: &Row<'_>, sources: &[Source], catalogue: &str) -> Vec<String> {
@@ -60,23 +58,8 @@ fn violations(row: &Row<'_>, sources: &[Source], catalogue: &str) -> Vec<String>
     let unproven =
         (tests.is_empty() && proof.len() <= 25).then_some(&"neither a test nor a reason");
     let all = missing.chain(unknown).chain(unproven);
-    all.map(|what| format!("incident {number} names {what}, which is not there"))
+    all.map(|what| format!("pitfall {number} names {what}, which is not there"))
         .collect()
-}
-
-fn assert_sound(table: &str) {
-    let sources = files("rs");
-    let catalogue = page("tests/mutations/catalogue.rs");
-    assert_none(rows(table).flat_map(|row| violations(&row, &sources, &catalogue)));
-}
-
-#[test]
-fn raft_incidents_are_complete_and_name_existing_tests() {
-    let table = page("raft/incidents.md");
-    let scenarios = [1, 3, 6, 7, 12, 13, 14].map(|number| format!("S{number}"));
-    let expected = (1..=52).map(|number| format!("B{number}")).chain(scenarios);
-    assert!(expected.eq(rows(&table).map(|row| row.number.to_owned())));
-    assert_sound(&table);
 }
 
 /// The numbers of the pitfalls that must have a seeded bug, because they were seeded as one-line
@@ -96,37 +79,39 @@ fn paxos_pitfalls_are_complete_and_name_existing_tests() {
             .nth(number - 1)
             .is_some_and(|row| !row.bugs.is_empty())
     }));
-    assert_sound(&table);
+    let sources = files("rs");
+    let catalogue = page("tests/mutations/catalogue.rs");
+    assert_none(rows(&table).flat_map(|row| violations(&row, &sources, &catalogue)));
 }
 
 #[test]
 fn row_with_unknown_name_is_reported() {
-    let sources = [Source::new("raft/tests/protocol/a.rs", "fn holds() {}\n")];
+    let sources = [Source::new("a.rs", "fn holds() {}\n")];
     let count = |line: &str| {
         let found: Vec<Row<'_>> = rows(line).collect();
-        assert_eq!((found.len(), found[0].number), (1, "B7"));
+        assert_eq!((found.len(), found[0].number), (1, "7"));
         violations(&found[0], &sources, r#"mutation("a/bug", "it breaks"),"#).len()
     };
     for sound in [
-        "`a::holds`",
-        "`holds`; `raft/tests/protocol/a.rs::holds`",
+        "`a.rs::holds`",
+        "`holds`; `a.rs::holds`",
         "there is one thread, and no other",
     ] {
-        assert_eq!(count(&format!("| B7 | x | {sound} |")), 0, "{sound}");
+        assert_eq!(count(&format!("| 7 | x | {sound} |")), 0, "{sound}");
         assert_eq!(
-            count(&format!("//! | B7 | x | {sound} | `a/bug` |")),
+            count(&format!("//! | 7 | x | {sound} | `a/bug` |")),
             0,
             "{sound}"
         );
     }
     for wrong in [
-        "`a::hold`",
-        "`b::holds`",
+        "`a.rs::hold`",
+        "`b.rs::holds`",
         "`hold`",
         "`tests/transcripts/raft/of_nothing.txt`",
         "because",
     ] {
-        assert_eq!(count(&format!("| B7 | x | {wrong} |")), 1, "{wrong}");
+        assert_eq!(count(&format!("| 7 | x | {wrong} |")), 1, "{wrong}");
     }
-    assert_eq!(count("//! | B7 | x | `holds` | `no/bug` |"), 1);
+    assert_eq!(count("//! | 7 | x | `holds` | `no/bug` |"), 1);
 }
