@@ -5,11 +5,11 @@ use std::sync::mpsc;
 
 use quorate::client::ClientCredentials;
 use quorate::config::{ApplyOn, ClientConfig, ClientListenerConfig, NodeConfig};
-use quorate::machine::Index;
+use quorate::machine::{Index, Payload};
 use quorate::{ApplyContext, Client, Queryable, ReadLevel, StateMachine, snapshot_with_serde};
 use quorate_tests::lone_node;
 use quorate_tests::wait::eventually;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use tokio::task::JoinSet;
 
 const COMMANDS: usize = 4096;
@@ -17,14 +17,15 @@ const COMMANDS: usize = 4096;
 /// Number of times that `Add(1)` was decoded. A node decodes a command when it admits it.
 static DECODED: AtomicUsize = AtomicUsize::new(0);
 
-#[derive(Serialize, Deserialize)]
-#[serde(from = "u64")]
+#[derive(Serialize)]
+#[serde(transparent)]
 struct Add(u64);
 
-impl From<u64> for Add {
-    fn from(amount: u64) -> Self {
+impl<'de> Deserialize<'de> for Add {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let amount = u64::deserialize(input)?;
         DECODED.fetch_add(usize::from(amount == 1), SeqCst);
-        Self(amount)
+        Ok(Self(amount))
     }
 }
 
@@ -70,6 +71,9 @@ async fn default_client_has_4096_commands_in_flight_on_node() {
         execute_all(&client, 0).join_all().await;
     }
 
+    DECODED.store(0, SeqCst);
+    Add(1).into_bytes().unwrap();
+    assert_eq!(DECODED.load(SeqCst), 0, "the client's encoding counts too");
     let (release, released) = mpsc::channel::<()>();
     let blocking = node.read_at(ReadLevel::AtLeast(Index::ZERO), move |_| released.recv());
     let commands = execute_all(&client, 1);
