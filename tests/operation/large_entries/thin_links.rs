@@ -8,8 +8,9 @@ use futures::FutureExt;
 use futures::future::try_join_all;
 use quorate::Node;
 use quorate::local::MemoryLog;
+use quorate_tests::engines::Needs;
 use quorate_tests::faulty_log::{DiskFaults, FaultyLog};
-use quorate_tests::selected::{self, Needs, can_take};
+use quorate_tests::selected::{self, can_take};
 use quorate_tests::thin_network::ThinNetwork;
 use tokio::time::sleep;
 

@@ -1,9 +1,8 @@
 //! [`HistoryIndex`]: finds the revisions of the history that have changed a key range.
 //!
-//! The history is divided into *segments* of consecutive revisions, whose events are sorted by key.
-//! The first watch that reads a segment sorts it, and all further watches search it. So writes pay
-//! nothing, and clients that reconnect together do not each scan the history. An event takes 4
-//! bytes, until it is compacted.
+//! The first watch that reads a [`Segment`] of the history sorts its events by key, and all further
+//! watches search them. So writes pay nothing, and clients that reconnect together do not each scan
+//! the history. An event takes 4 bytes, until it is compacted.
 
 use std::sync::Arc;
 
