@@ -15,6 +15,8 @@ use crate::host::link::Signal;
 const LANES: [Lane; 3] = [Lane::Control, Lane::Data, Lane::Bulk];
 /// Target size of a bundle in bytes.
 const BUNDLE_BYTES: usize = 30 << 10;
+/// Minimum size in bytes of the buffer that consecutive bundles of a lane share.
+const BUFFER_BYTES_MIN: usize = 4 << 10;
 /// Maximum size in bytes of a frame body that is copied into a bundle.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 /// Maximum size of an encoded signal in bytes.
@@ -84,12 +86,16 @@ impl Outbox {
     }
 
     /// Returns the open bundle of `lane`. Starts a new bundle first if `bytes` more would exceed
-    /// the size of a bundle.
-    fn open_bundle(&mut self, lane: Lane, bytes: usize) -> &mut BytesMut {
+    /// the size of a bundle. `copied` of these bytes go into the bundle's head.
+    fn open_bundle(&mut self, lane: Lane, bytes: usize, copied: usize) -> &mut BytesMut {
         if self.lanes[lane as usize].open.len() + bytes > self.bundle_bytes_max {
             self.close(lane, Bytes::new());
         }
         let open = &mut self.lanes[lane as usize].open;
+        if open.capacity() - open.len() < copied {
+            // This reuses the buffer if the transport has dropped the earlier bundles.
+            open.reserve(copied.max(BUFFER_BYTES_MIN));
+        }
         if open.is_empty() {
             open.put_u8(bundle::KIND);
         }
@@ -100,12 +106,10 @@ impl Outbox {
     fn close(&mut self, lane: Lane, body: Bytes) {
         let Bundles { closed, open } = &mut self.lanes[lane as usize];
         if !open.is_empty() {
-            // Copy to an exact-size allocation, so that the buffer is reused.
             let bundle = Frame {
-                head: Bytes::copy_from_slice(open),
+                head: open.split().freeze(),
                 body,
             };
-            open.clear();
             self.backlog.bytes[lane as usize].fetch_add(bundle.len(), Relaxed);
             closed.push_back(bundle);
         }
@@ -125,10 +129,11 @@ impl Outbox {
         if self.backlog.bytes[lane as usize].load(Relaxed) >= LANE_BYTES_MAX {
             return Err(SendError::Full);
         }
-        let open = self.open_bundle(lane, frame.len() + OVERHEAD_BYTES);
+        let bytes = frame.len() + OVERHEAD_BYTES;
         if frame.body.len() <= COPIED_BYTES_MAX {
-            bundle::put_frame(group, &frame, open);
+            bundle::put_frame(group, &frame, self.open_bundle(lane, bytes, bytes));
         } else {
+            let open = self.open_bundle(lane, bytes, bytes - frame.body.len());
             bundle::put_last_frame(group, &frame.head, open);
             self.close(lane, frame.body);
         }
@@ -140,7 +145,8 @@ impl Outbox {
     pub(crate) fn signal(&mut self, signal: &Signal) {
         // The limit is large enough for a full resync of all groups.
         if self.backlog.bytes[Lane::Control as usize].load(Relaxed) < 4 * LANE_BYTES_MAX {
-            bundle::put_signal(signal, self.open_bundle(Lane::Control, SIGNAL_BYTES_MAX));
+            let open = self.open_bundle(Lane::Control, SIGNAL_BYTES_MAX, SIGNAL_BYTES_MAX);
+            bundle::put_signal(signal, open);
         }
     }
 
@@ -203,6 +209,39 @@ mod tests {
                 .zip(sizes)
                 .map(|(group, bytes)| Item::Frame(GroupId(group), frame(bytes))))
         );
+    }
+
+    /// Sends 1,000 bundles of 100 bytes, and passes each to `sent`.
+    fn send_small_bundles(mut sent: impl FnMut(Bytes)) {
+        let mut outbox = Outbox::new(usize::MAX);
+        for _ in 0..1000 {
+            let frame = Frame {
+                head: vec![7; 100 - OVERHEAD_BYTES].into(),
+                body: Bytes::new(),
+            };
+            outbox.push(GroupId(1), Lane::Data, frame).unwrap();
+            outbox.flush(|_, bundle| {
+                sent(bundle.head);
+                Ok(())
+            });
+        }
+    }
+
+    #[test]
+    fn small_bundles_in_flight_share_allocations() {
+        let mut heads = Vec::new();
+        send_small_bundles(|head| heads.push(head));
+        let buffers = heads.chunk_by(|one, next| one.as_ptr_range().end == next.as_ptr());
+        assert_eq!(buffers.count(), 25);
+    }
+
+    #[test]
+    fn small_bundles_after_transmission_reuse_one_buffer() {
+        let mut addresses = std::collections::BTreeSet::new();
+        send_small_bundles(|head| {
+            addresses.insert(head.as_ptr().addr());
+        });
+        assert_eq!(addresses.len(), BUFFER_BYTES_MIN / 100);
     }
 
     #[test]

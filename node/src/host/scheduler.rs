@@ -118,6 +118,7 @@ impl Scheduler {
             number,
             other: number,
             has_backlog: false,
+            deferred: Vec::new(),
         })
     }
 
@@ -276,6 +277,8 @@ pub(crate) struct Worker {
     other: usize,
     /// Whether any replica was ready at the end of the last round.
     has_backlog: bool,
+    /// The empty buffer for [`AFTER_ROUND`], which all rounds reuse.
+    deferred: Vec<Waker>,
 }
 
 impl Worker {
@@ -317,7 +320,7 @@ impl Worker {
     fn round(&mut self, waker: &Waker) -> bool {
         let scheduler = &*self.scheduler;
         let slots = &self.scheduler.slots;
-        let outer = AFTER_ROUND.replace(Some(Vec::new()));
+        let outer = AFTER_ROUND.replace(Some(std::mem::take(&mut self.deferred)));
         scheduler.serve(self.number);
         let is_ready = |number: &usize| !lock(&slots[*number].queue).is_empty();
         let others = (self.other + 1..slots.len()).chain(0..=self.other);
@@ -325,7 +328,8 @@ impl Worker {
             self.other = other;
             scheduler.serve(other);
         }
-        for deferred in AFTER_ROUND.replace(outer).unwrap_or_default() {
+        self.deferred = AFTER_ROUND.replace(outer).unwrap_or_default();
+        for deferred in self.deferred.drain(..) {
             deferred.wake();
         }
         let mut registered = lock(&slots[self.number].waker);
