@@ -1,8 +1,9 @@
-//! Tests of hosts whose groups all write continuously. The random runs in `seeds.rs` have a lower
-//! request rate.
+//! Tests of hosts whose groups write at a steady rate, mostly a higher rate than in the random
+//! runs of `seeds.rs`.
 
 use std::time::Duration;
 
+use quorate::config::HostConfig;
 use quorate::engine::Engine;
 use quorate::{Error, NodeId};
 use quorate_testkit::groups::{Cluster, Plan};
@@ -210,7 +211,55 @@ fn quiescent_groups_of_killed_host_elect_before_timeout<E: Engine>() {
     );
 }
 
+/// Returns the frames that one write to a group causes if the writes are `gap` apart. The count
+/// excludes the host heartbeats.
+fn frames_per_write<E: Engine>(config: HostConfig, gap: Duration) -> u64 {
+    const WRITES: u32 = 10;
+    let mut plan = Plan::quiet(12, 3, 1);
+    plan.host_config = config;
+    let mut cluster = Cluster::<E>::start(plan, Files::new, E::Options::default());
+    await_quiescence(&mut cluster, 3);
+    let leader = cluster.leader(1).unwrap();
+    let [idle, written] = [false, true].map(|writes| {
+        let before = cluster.simulation.traffic().frames;
+        for _ in 0..WRITES {
+            let write = writes.then(|| cluster.write(leader, 1));
+            cluster.run_for(gap);
+            assert!(write.is_none_or(|write| write.take().unwrap().is_ok()));
+        }
+        cluster.simulation.traffic().frames - before
+    });
+    (written - idle) / u64::from(WRITES)
+}
+
+fn sparse_writes_cause_few_heartbeats<E: Engine>() {
+    for gap in [150, 220, 280, 330, 500, 900, 2000].map(Duration::from_millis) {
+        // TABLE
+        println!(
+            "{} {gap:?} {:?}",
+            E::NAME,
+            [2, 3, 10].map(|n| frames_per_write::<E>(
+                HostConfig::default().quiesce_after_heartbeats(n),
+                gap
+            ))
+        ); // TABLE
+    } // TABLE
+    let frames = frames_per_write::<E>(HostConfig::default(), 9 * HEARTBEAT);
+    assert!(frames <= 28, "{frames} frames");
+}
+
+fn new_leader_stays_awake_for_ten_heartbeats<E: Engine>() {
+    let mut cluster = start_with_large_segments::<E>(Plan::quiet(13, 3, 1));
+    assert!(cluster.run_until(2 * TIMEOUT, |cluster| cluster.leader(1).is_some()));
+    let leader = cluster.leader(1).unwrap();
+    let is_quiescent = |cluster: &Cluster<E>| cluster.replicas(1)[&leader].quiescent.is_some();
+    assert!(!cluster.run_until(9 * HEARTBEAT, is_quiescent));
+    assert!(cluster.run_until(4 * HEARTBEAT, is_quiescent));
+}
+
 with_leaders! {
+    sparse_writes_cause_few_heartbeats,
+    new_leader_stays_awake_for_ten_heartbeats,
     quiescent_groups_of_killed_host_elect_before_timeout,
     writes_one_follower_paused_stay_fast,
     followers_under_load_do_not_lag,

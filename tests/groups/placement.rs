@@ -9,6 +9,7 @@ use quorate::engine::Engine;
 use quorate::host::Host;
 use quorate::runtime::{MoveReason, Node, PlacementReason, PlacementStatus, Role};
 use quorate::{NodeConfig, NodeId};
+use quorate_node::internal::NodeInternals;
 use quorate_testkit::hosts::{Boot, BootError, Setup, Simulation};
 use quorate_tests::simulation::host_files::Files;
 use quorate_tests::sum::Sum;
@@ -379,6 +380,35 @@ fn latency_move_needs_sustained_writes_and_waits_for_hold_off<E: Engine>() {
     cluster.await_leader(&[3], 10 * SECOND);
 }
 
+fn placed_group_with_sparse_writes_stays_awake<E: Engine>() {
+    let mut cluster = PlacementSimulation::<E>::at_distances(|_| NodeConfig::default(), [1; 3]);
+    for _ in 0..5 {
+        cluster.write_at(&[1], ms(1));
+        cluster.simulation.run_for(ms(800));
+        assert!(!cluster.is_quiescent());
+    }
+}
+
+fn unplaced_group_quiesces_early_and_frees_cache_later<E: Engine>() {
+    let mut cluster = PlacementSimulation::<E>::start(&priorities([0; 3]));
+    cluster.simulation.run_for(5 * SECOND);
+    for _ in 0..2 {
+        cluster.write_at(&[1], ms(1));
+        for has_cache in [true, false] {
+            cluster.simulation.run_for(ms(700));
+            assert!(cluster.is_quiescent());
+            for id in 1..=3 {
+                let families = cluster
+                    .simulation
+                    .call(id, async move |(_, node), _| node.metric_families().await);
+                let families = families.unwrap().unwrap();
+                let cached = families.iter().find(|it| it.name == "quorate_cached_bytes");
+                assert_eq!(cached.unwrap().samples[0].value.number() > 0.0, has_cache);
+            }
+        }
+    }
+}
+
 fn priority_ranks_above_latency<E: Engine>() {
     let mut cluster = PlacementSimulation::<E>::at_distances(
         |id| NodeConfig::default().leader_priority((id == 1).into()),
@@ -408,5 +438,7 @@ with_leaders! {
     latency_gain_moves_leader_only_above_thresholds,
     equal_noisy_delays_cause_no_move,
     latency_move_needs_sustained_writes_and_waits_for_hold_off,
+    placed_group_with_sparse_writes_stays_awake,
+    unplaced_group_quiesces_early_and_frees_cache_later,
     priority_ranks_above_latency,
 }

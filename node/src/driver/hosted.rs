@@ -33,9 +33,11 @@ impl<E: Engine> Driver<E> {
         before != self.replica.activity()
     }
 
-    /// Returns `true` once each time that the group becomes quiescent.
-    pub(super) fn has_just_quiesced(&mut self) -> bool {
-        self.hosted.as_mut().is_some_and(HostedGroup::take_quiesced)
+    /// Returns `true` once each time that a quiescent group has to free its buffers.
+    pub(super) fn take_shrink_due(&mut self) -> bool {
+        self.hosted
+            .as_mut()
+            .is_some_and(HostedGroup::take_shrink_due)
     }
 
     /// Frees the entry cache, the buffers and the snapshot task of a quiescent group.

@@ -113,7 +113,7 @@ pub(crate) struct DriverParts<E: Engine> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Exit {
     Stopped,
-    /// The group has become quiescent, so the driver can free its buffers.
+    /// The group has been quiescent for a while, so the driver can free its buffers.
     Quiesced,
 }
 
@@ -321,7 +321,7 @@ impl<E: Engine> Driver<E> {
         // The engine has a commit index that it has not sent yet.
         if self.replica.has_unsent_commit() {
             self.yield_once(cx);
-        } else if self.has_just_quiesced() {
+        } else if self.take_shrink_due() {
             return Poll::Ready(Exit::Quiesced);
         }
         Poll::Pending

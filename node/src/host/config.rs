@@ -16,8 +16,9 @@ options! {
         /// this host sends no host heartbeats and ignores those that it receives. Quiescence is
         /// also off if `election_timeout_min` is below four heartbeats.
         quiesce: bool = [true] in [any],
-        /// Idle time after which a group quiesces, in heartbeats.
-        quiesce_after_heartbeats: u32 = [10] in [2 ..= 10000],
+        /// Idle time after which a group quiesces, in heartbeats. The time is at least 10
+        /// heartbeats after an election, and in a group with leader placement.
+        quiesce_after_heartbeats: u32 = [3] in [2 ..= 10000],
         /// Maximum bytes of requests in flight in all groups together. Further requests wait. Each
         /// group also has its own limit.
         request_bytes_max: usize = [256 MiB] in [1 KiB ..= 64 GiB],

@@ -6,6 +6,10 @@
 //! * A **follower** is quiescent while it is idle, its state matches the quiescence record, and
 //!   host heartbeats confirm that record. If its state does not match, it asks the leader to wake.
 //!
+//! Quiescing and waking take about as many messages as two rounds of heartbeats, so by default a
+//! group quiesces soon after a request. After an election it waits for the longer
+//! [settling time](SETTLING_HEARTBEATS).
+//!
 //! Safety does not depend on quiescence. A quiescent replica merely gets no ticks, as if its
 //! process were paused, and host heartbeats only delay elections.
 
@@ -13,6 +17,7 @@ mod records;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use quorate_consensus_api::{
     Engine, Generation, GroupId, Membership, PeerConnection, Role, StopCause, Time,
@@ -31,6 +36,11 @@ use crate::host::mailbox::Notices;
 use crate::host::shared::HostShared;
 use crate::pool::Pools;
 
+/// The *settling time* in heartbeats. A leader stays awake for at least this long after its
+/// election or a request to wake, because only awake members exchange clocks, placement reports and
+/// impairments. An idle replica also keeps its buffers for this long.
+const SETTLING_HEARTBEATS: u32 = 10;
+
 /// The quiescence state of a replica on a host.
 #[allow(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct HostedGroup {
@@ -39,13 +49,19 @@ pub(crate) struct HostedGroup {
     registration: GroupRegistration,
     /// The last time at which this leader had work.
     active_at: Time,
+    /// The last time at which this replica did not lead, or was asked to wake.
+    unsettled_at: Time,
     /// The position in the newest quiescence record from another host.
     leader_position: Option<LeaderPosition>,
     /// The time at which to ask that host to wake the leader.
     wake_at: Time,
-    /// Whether the replica has become quiescent, and the driver has not freed its buffers yet.
-    has_quiesced: bool,
-    /// Number of awake replicas at the time when this replica's part of the budgets was computed.
+    /// The time at which this quiescent replica frees its buffers, or [`Time::MAX`].
+    shrink_at: Time,
+    /// Whether `shrink_at` has passed, and the driver has not freed the buffers yet.
+    is_shrink_due: bool,
+    /// Whether the host's counters include this replica as shrunk.
+    is_shrunk: bool,
+    /// Number of replicas that shared the budgets when this replica's part was computed.
     budget_divisor: u32,
     /// Whether this host has published a quiescence record for the group.
     has_published: bool,
@@ -103,9 +119,12 @@ impl HostedGroup {
             conditions: GroupConditions::new(setup.conditions, group),
             registration,
             active_at,
+            unsettled_at: active_at,
             leader_position: None,
             wake_at,
-            has_quiesced: false,
+            shrink_at: Time::MAX,
+            is_shrink_due: false,
+            is_shrunk: false,
             budget_divisor: 0,
             has_published: false,
             leads: false,
@@ -124,8 +143,8 @@ impl HostedGroup {
 
     /// Returns the time at which the group needs another round, apart from the replica's own
     /// deadline.
-    pub(crate) const fn deadline(&self) -> Time {
-        self.wake_at
+    pub(crate) fn deadline(&self) -> Time {
+        self.wake_at.min(self.shrink_at)
     }
 
     /// Passes the host's notices, host heartbeats and memory limits to the replica. Call it before
@@ -147,6 +166,7 @@ impl HostedGroup {
         is_woken &= !mutated("host/leader-not-woken");
         if is_woken {
             self.active_at = now;
+            self.unsettled_at = now;
         }
         if notices.has(Notices::COMPACT) {
             replica.request_compaction();
@@ -160,12 +180,12 @@ impl HostedGroup {
             stopped,
             ..
         } = &*self.registration.transport.shared;
-        let awake = counts.awake();
-        if self.budget_divisor != awake as u32 {
-            self.budget_divisor = awake as u32;
+        let parts = counts.with_buffers();
+        if self.budget_divisor != parts as u32 {
+            self.budget_divisor = parts as u32;
             replica.limit_memory(
-                settings.cache_bytes_max / awake,
-                settings.apply_bytes_max / awake,
+                settings.cache_bytes_max / parts,
+                settings.apply_bytes_max / parts,
             );
         }
         if notices.has(Notices::STOP)
@@ -207,11 +227,12 @@ impl HostedGroup {
             if is_stopping || !replica.can_quiesce() {
                 self.active_at = now;
             }
-            now >= self.active_at + quiesce_after
+            self.is_idle_long_enough(replica, now, quiesce_after)
                 && self.has_quorum_echo(replica.engine().membership())
                 && self.publish(replica)
         } else {
             self.active_at = now;
+            self.unsettled_at = now;
             self.matches_record(&engine_status, now) && !is_stopping && replica.can_quiesce()
         };
         if self.has_published && !(quiesces && self.leads) {
@@ -231,7 +252,40 @@ impl HostedGroup {
             Activity::Passive if !has_to_send() => Activity::Passive,
             _ => Activity::Awake,
         });
+        if quiesces && !self.is_quiescent {
+            self.shrink_at = now + self.settling_time().saturating_sub(quiesce_after);
+        }
         self.set_quiescent(quiesces.then_some(engine_status.generation));
+        if now >= self.shrink_at {
+            self.set_shrunk(true);
+        }
+    }
+
+    fn settling_time(&self) -> Duration {
+        let heartbeat = self.shared().settings.timing.heartbeat;
+        heartbeat.saturating_mul(SETTLING_HEARTBEATS)
+    }
+
+    /// Returns whether this leader has been idle for long enough to quiesce.
+    fn is_idle_long_enough<E: Engine, P, R>(
+        &self,
+        replica: &Replica<E, P, R>,
+        now: Time,
+        quiesce_after: Duration,
+    ) -> bool {
+        // Round to the nearest heartbeat, so that the record replaces the heartbeat that is due.
+        let rounding = self.shared().settings.timing.heartbeat / 2;
+        if now + rounding < self.active_at + quiesce_after {
+            return false;
+        }
+        // Placement and a handover need the reports of consecutive rounds.
+        let needs_rounds = replica.leader_placement().is_some() || replica.is_impaired();
+        let since = if needs_rounds {
+            self.active_at
+        } else {
+            self.unsettled_at
+        };
+        now >= since + self.settling_time()
     }
 
     /// Records in the mailbox and in the host's counters that the replica is quiescent in
@@ -246,7 +300,18 @@ impl HostedGroup {
         if self.is_quiescent != generation.is_some() {
             self.is_quiescent = generation.is_some();
             adjust_counter(&self.shared().counts.quiescent, self.is_quiescent);
-            self.has_quiesced = self.is_quiescent;
+            if !self.is_quiescent {
+                self.set_shrunk(false);
+            }
+        }
+    }
+
+    /// Records whether the replica gives up its buffers and its part of the host's budgets.
+    fn set_shrunk(&mut self, is_shrunk: bool) {
+        self.shrink_at = Time::MAX;
+        self.is_shrink_due = is_shrunk;
+        if std::mem::replace(&mut self.is_shrunk, is_shrunk) != is_shrunk {
+            adjust_counter(&self.shared().counts.shrunk, is_shrunk);
         }
     }
 
@@ -282,9 +347,9 @@ impl HostedGroup {
         members.quorum_holds(|member| member == settings.node || echoes(member))
     }
 
-    /// Returns `true` once each time that the replica becomes quiescent.
-    pub(crate) fn take_quiesced(&mut self) -> bool {
-        std::mem::take(&mut self.has_quiesced)
+    /// Returns `true` once each time that the driver has to free the replica's buffers.
+    pub(crate) fn take_shrink_due(&mut self) -> bool {
+        std::mem::take(&mut self.is_shrink_due)
     }
 
     /// Frees the unused capacity of the mailbox.

@@ -88,16 +88,18 @@ pub(crate) struct Counts {
     pub(crate) running: AtomicUsize,
     pub(crate) leading: AtomicUsize,
     pub(crate) quiescent: AtomicUsize,
+    /// Number of quiescent replicas that have freed their buffers.
+    pub(crate) shrunk: AtomicUsize,
     /// Bytes in all mailboxes.
     pub(crate) queued_bytes: AtomicUsize,
 }
 
 impl Counts {
-    /// Returns the number of replicas that are not quiescent, but at least 1.
-    pub(crate) fn awake(&self) -> usize {
+    /// Returns the number of replicas that have not freed their buffers, but at least 1.
+    pub(crate) fn with_buffers(&self) -> usize {
         self.running
             .load(Relaxed)
-            .saturating_sub(self.quiescent.load(Relaxed))
+            .saturating_sub(self.shrunk.load(Relaxed))
             .max(1)
     }
 }
@@ -135,12 +137,16 @@ impl Peers {
         }
     }
 
-    /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if
-    /// needed, and queues its first host heartbeat.
-    pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
+    pub(crate) fn wake_task(&mut self) {
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }
+    }
+
+    /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if
+    /// needed, and queues its first host heartbeat.
+    pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
+        self.wake_task();
         self.by_node.entry(node).or_insert_with(|| {
             let mut outbox = Outbox::new(self.settings.frame_bytes_max);
             let mut link = Link::new(self.random.roll());
@@ -239,9 +245,6 @@ impl HostShared {
     }
 
     pub(crate) fn wake_task(&self) {
-        let mut peers = lock(&self.peers);
-        if let Some(waker) = peers.waker.take() {
-            waker.wake();
-        }
+        lock(&self.peers).wake_task();
     }
 }

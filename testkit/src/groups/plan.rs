@@ -135,6 +135,7 @@ impl Plan {
             .keep_bytes(rng.choose([0, 2 << 10, 1 << 20]))
             .cache_bytes_max(rng.choose([0, 4 << 10, 1 << 20]))
             .apply_ahead_bytes_max(rng.choose([0, 1 << 20]));
+        plan.host_config = HostConfig::default().quiesce_after_heartbeats(rng.choose([2, 3, 10]));
         plan
     }
 }

@@ -183,15 +183,12 @@ impl HostedGroup {
         }
         let transport = &self.registration.transport;
         let mut peers = lock(&transport.shared.peers);
-        let mut signals = Vec::new();
-        for (node, peer) in &mut peers.by_node {
+        for peer in peers.by_node.values_mut() {
             if let Some(signal) = peer.link.withdraw(transport.group) {
-                signals.push((*node, signal));
+                peer.outbox.signal(&signal);
             }
         }
-        for (node, signal) in &signals {
-            peers.signal(*node, signal);
-        }
+        peers.wake_task();
     }
 }
 
