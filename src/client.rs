@@ -59,6 +59,35 @@
 //! detect a dead peer by pings, on any stream. A client listener uses TCP keepalive, and closes
 //! other streams after its idle timeout. To detect a dead machine during a backup, call
 //! [`enable_keepalive`] on the TCP socket under the stream.
+//!
+//! To use the port of your HTTP server, call `Incoming::channel`, and pass each upgraded connection
+//! to the sender. Nodes and clients each need their own channel. A channel needs a credential,
+//! unless you mark it with `Incoming::trusted`.
+//!
+//! * Limit your own connections and handshakes, because quorate's limits apply only after the
+//!   upgrade.
+//! * Serve these routes even while the node has no leader, because an election needs the
+//!   connections.
+//! * Set `TCP_NODELAY` on both sides. quorate sets socket options only on a plain `TcpStream`.
+//! * Keep passwords out of addresses, which appear in the log and in `Status`.
+//! * Open a second listener on a private port for the program `quorate`, which connects only over
+//!   TCP.
+//!
+//! # Custom protocols
+//!
+//! To keep exactly-once commands over your own protocol, implement `Endpoint` for its client side,
+//! and pass the endpoints to `Client::with_config`. The server side calls `Node::open_session` for
+//! `SessionOp::Open`, `Node::propose_in_session` for the other session operations, and
+//! `Node::read_at` for queries.
+//!
+//! To serve requests of your own type on the client port, implement `Extension`. Add it with
+//! `ClientListener::add_extension`, and call it with an `ExtensionClient`.
+//!
+//! # The first secret of a listener
+//!
+//! Restart the nodes one at a time with the secrets and with `.anonymous(Permission::Write)`. On an
+//! address that other machines reach, that also needs `ClientAccess::insecure`. Give the secrets to
+//! all clients, and then restart the nodes without both calls.
 
 #[doc(inline)]
 pub use quorate_client::{

@@ -39,6 +39,15 @@
 //! until its first checkpoint. For `unsafe_bootstrap`, pass an [`OnDisk`] on a *copy* of the
 //! survivor's state directory, and start the new node with that copy. `quorate recover` makes that
 //! copy itself.
+//!
+//! # Requirements for the database
+//!
+//! Beside the contract of [`DiskStateMachine`], a transaction must read its own writes, so a plain
+//! write batch is enough only if commands never read. A consistent view must stay open while writes
+//! continue, and dropping your value must close the database. Your commands must not be able to
+//! change the records.
+//!
+//! The node calls `next_timer` after each batch, so make it a single indexed lookup.
 
 #[doc(inline)]
 pub use quorate_node::{

@@ -39,6 +39,26 @@
 //! * `Status::connections` is empty in groups other than 0. Use [`Host::status`].
 //!
 //! For tests, `SharedMemoryLog` and `LocalNetwork` need neither files nor sockets.
+//!
+//! # Capacity
+//!
+//! A host has at most 1,048,576 groups, and group numbers have 32 bits. Its disk holds the
+//! snapshots and `shared_segments_max` segments, or more while `keep_duration` or a slow snapshot
+//! retains them. Equally busy groups take their snapshots together whenever the log has filled its
+//! segments, and a larger `shared_segments_max` makes that rarer.
+//!
+//! Groups do not quiesce on leaderless Paxos, with `HostConfig::quiesce(false)`, or if
+//! `election_timeout_min` is below four heartbeat intervals.
+//!
+//! After a quarantine, a host does not know which groups it had. So it does not bootstrap a group
+//! as its only initial member.
+//!
+//! # From a node to a host
+//!
+//! The log of a plain node is group 0. To convert the node, open its directory with
+//! `SharedFileLog`, and start `host.group(0, ..)` with the same state machine. Hosts and plain
+//! nodes work together in group 0, so convert one node at a time. `FileLog` can open the directory
+//! again as long as it has never had another group.
 
 #[doc(inline)]
 pub use quorate_consensus_api::{GroupId, GroupProblem};

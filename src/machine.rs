@@ -55,6 +55,39 @@
 //! The leader proposes the command of a timer once log time has reached the timer. With a
 //! leaderless engine the first voter proposes it, and each further voter waits
 //! `election_timeout_min` longer. The command is applied once, even if several nodes propose it.
+//!
+//! Only one timer command is in flight at a time, and after an outage all overdue timers are due at
+//! once. So handle everything that is due, up to a limit that keeps the command short. A command
+//! that exceeds `command_bytes_max` or cannot be encoded blocks all later timers. A timer that
+//! fires with the same time and the same command for 1 min is the problem `timer_loop`, so let each
+//! step of a long backlog change either of them. During a rolling upgrade, a timer waits until
+//! every node knows its command.
+//!
+//! # Members
+//!
+//! A member has up to 16 labels, with 1 KiB of keys and values in total. The node records them
+//! after it starts, so a new member is first listed without labels. A client's command may be
+//! applied before the first command of `members_changed`.
+//!
+//! # Depth and decoded size
+//!
+//! A node checks each command and query while it decodes the value. A value may have 256 levels,
+//! which may take 1 MiB of stack. Each struct, tuple, enum, collection and `Some` is a level.
+//!
+//! The decoded size may be 64 MiB, or 8 times the encoded size if that is more. It is the `size_of`
+//! of all elements of collections and of all boxed values. The contents of strings and of `Bytes`
+//! do not count. A growing collection can briefly take twice its size, so leave each node room for
+//! twice the limit. All queries that wait on a node share 64 MiB, and a further query above 1 KiB
+//! gets `Busy`.
+//!
+//! Some decoders hide their types, and the node then assumes a size. In protobuf, a nested message
+//! or a packed list counts 128 bytes, a string 32 bytes, and a number nothing. In JSON, an object
+//! within a type with `tag`, `untagged` or `flatten` counts 256 bytes more than its contents. If
+//! such elements of your type are much larger, lower `command_bytes_max`.
+//!
+//! The limits also apply to a value that a transaction writes. They do not apply to the entries
+//! that are already in a log, to timers, or to snapshots. If you decode `Raw` bytes yourself, or
+//! implement `Payload`, apply them with `DecodeBudget` and `Payload::decode_limited`.
 
 #[cfg(feature = "json")]
 #[doc(inline)]

@@ -41,7 +41,8 @@ pub struct EngineChange {
 /// The new engine serves once all voters have started with it.
 ///
 /// Until then, the call can be repeated: after an interruption, with newer copies, or with another
-/// engine, including the old engine.
+/// engine, including the old engine. A learner that has already started with an outdated copy needs
+/// an empty directory instead.
 ///
 /// # Errors
 /// [`OfflineError`] with the cause and the remedy. The member keeps its log, or else refuses to

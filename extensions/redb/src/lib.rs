@@ -18,6 +18,28 @@
 //! | `machine` | Transactions, migrations, copies, digests and queries. |
 //! | `timers`, `outbox` | The rows that fire, and the rows that are delivered. |
 //! | `partition` | Pages, sizes and split keys. |
+//!
+//! # Clients
+//!
+//! The gateway, `call` and the log show your own command type. In Rust, the state's type is
+//! `OnDisk<Redb<YourState>>`, and you pass a command as `command.into()`. No client can send the
+//! crate's own commands for timers, events and splits. A change stream has them, as
+//! `{"quorate-redb": ...}`.
+//!
+//! # Changes of the rows
+//!
+//! A new table needs no migration. If a stored type changes in another way than by new variants at
+//! its end, a query that uses the table fails, and a command stops the node until you undo the
+//! edit. To change a table's type, raise [`State::VERSION`], and move the rows to a new table in a
+//! [`Migration`].
+//!
+//! The new program serves the old rows until the members agree on the version, so commands and
+//! queries check [`Rows::version`]. A migration blocks all replicas of the group. For a large
+//! state, declare no migration, and let each command convert the rows that it uses.
+//!
+//! If your service already uses redb through `DiskStateMachine`, convert its database with
+//! [`State::EARLIER_DATABASE`]. Stop all members for that upgrade, because the earlier program
+//! cannot read the new copies and commands. The upgrade has no rollback, so take a backup first.
 
 mod cache;
 mod command;

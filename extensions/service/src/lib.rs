@@ -24,6 +24,26 @@
 //! | `tonic` | the module `grpc`, for a service's own server; includes `program` |
 //! | `tls`, on by default | TLS for all ports and commands; without it, the flags for TLS are refused |
 //! | `raft`, on by default; `multi-paxos`; `paxos` | that engine; at least one is needed |
+//!
+//! The feature `tls` compiles aws-lc. To leave it out, depend on the crate with `default-features =
+//! false` and `features = ["program", "raft"]`.
+//!
+//! # Retries
+//!
+//! A retry at the gateway or with `call` must have the same JSON value. Its whitespace, the order
+//! of its fields, its escapes and the notation of its numbers may differ. The order of an array
+//! counts, and an omitted field differs from `null`. With `call --idempotency-key`, the key of a
+//! command depends on its place in the input, and the first command has the key itself.
+//!
+//! On partitions, a command whose keys are in several partitions gets the error `keys_apart`, and
+//! has no effect. A retry whose first response is no longer kept gets `outcome_unknown`, and is not
+//! applied again.
+//!
+//! # Streams
+//!
+//! A client may close its sending side after its request, and still gets the response. So the
+//! gateway notices a closed connection only when it writes: let a stream of your own route send a
+//! heartbeat.
 
 // Each feature must compile alone.
 #![cfg(feature = "__engine")]

@@ -48,6 +48,19 @@
 //! all lost their disks, one after the other, start an empty cluster. **An older copy of a disk**
 //! cannot be distinguished from the disk itself, and must never be used: start with an empty disk
 //! instead.
+//!
+//! To repair a damaged log, start the node once with `RecoveryMode::Quarantine`. The node then
+//! recovers as after a lost disk.
+//!
+//! # Operation
+//!
+//! To move a node, start it at its new address, and restart the other nodes one at a time with the
+//! new list.
+//!
+//! Registers have no metrics. Exit the process when [`Registers::stopped`] returns a cause, use a
+//! read as the readiness probe, and find unreachable nodes with [`Registers::connections`]. Keys
+//! have up to 1 KiB, and values up to 1 MiB. Allow disk space for 4,096 values, plus two values per
+//! key, plus about 300 MiB.
 
 mod config;
 mod driver;

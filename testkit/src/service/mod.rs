@@ -63,7 +63,30 @@
 //! variants has the kind `_`. In the printed table, `never` marks the commands that did not occur,
 //! unless the enum has serde aliases.
 //!
-//! `docs/testing-a-service.md` describes the limits of these tests.
+//! # How a database loses data
+//!
+//! The database uses real files. The simulator copies them after each `flush` and after random
+//! commits. To simulate a power loss, it replaces the files with any copy since the last `flush`.
+//!
+//! | detected | not detected |
+//! |---|---|
+//! | a `flush` that leaves data in the process's buffers | a `flush` that writes its files, but does not sync them |
+//! | records that are not in the transaction of their commands | torn or reordered writes within a commit, or between two files |
+//! | a database that cannot open without a clean shutdown | I/O errors, and a full disk |
+//! | an export or an import that loses or adds data | races between reads, exports and `apply` |
+//!
+//! Files that change during a copy cause a false failure. If real syncs make the test slow, set
+//! `TMPDIR=/dev/shm`.
+//!
+//! # Limits
+//!
+//! * A seed repeats only if your functions are deterministic, and only with the same version of
+//!   quorate.
+//! * If the encoding of a response or a hand-written snapshot varies, as for a `HashMap`, the order
+//!   of its bytes is ignored. The tests then miss two swapped values.
+//! * The tests do not check what a state machine with `StateMachine::applied` persists.
+//!
+//! `docs/testing-a-service.md` has the other limits.
 
 mod clients;
 pub(crate) mod drive;
