@@ -64,9 +64,7 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
 pub(crate) fn tutorial(project: &Project, engines: &[&str]) -> Result<()> {
     let TestBuild { programs, .. } = TestBuild::new(project)?;
     let counter = programs.join("examples/counter_service");
-    let sh = project.shell()?;
-    sh.set_var("COUNTER_ENGINE", "raft");
-    get_started(&sh, counter.as_std_path())?;
+    get_started(&project.shell()?, counter.as_std_path())?;
     for engine in engines {
         let sh = project.shell()?;
         sh.set_var("COUNTER_ENGINE", engine);
