@@ -125,6 +125,11 @@ async fn deliver(node: &Node<Store>, job: Job) -> Result<Outcome, Failure> {
     };
     let stopped = match job.operation {
         Operation::Deliver => timeout(job.duration, node.deliver_outbox(|_| receive(1))).await,
+        #[cfg(feature = "unreleased")]
+        Operation::DeliverBatches => {
+            let deliver = node.deliver_outbox_batches(1024, |batch| receive(batch.len()));
+            timeout(job.duration, deliver).await
+        }
         _ => return Ok(Outcome::Unsupported),
     };
     if let Ok(error) = stopped {
