@@ -32,6 +32,13 @@ fn digest_of_hash_collections_in_any_order_is_equal() {
     assert_eq!(digest(&state()), digest(&state()));
 }
 
+/// Members compare digests across releases, and 0.1.3 takes such a slice for a set.
+#[test]
+fn digest_of_slice_of_hash_sets_ignores_its_order() {
+    let slice = |numbers: [u8; 2]| Box::<[_]>::from(numbers.map(|it| HashSet::from([it])));
+    assert_eq!(digest(&(slice([1, 2]),)), digest(&(slice([2, 1]),)));
+}
+
 #[test]
 fn digest_of_the_same_bytes_in_another_order_differs() {
     let accounts = |first, second| digest(&HashMap::from([('a', first), ('b', second)]));

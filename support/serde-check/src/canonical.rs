@@ -133,7 +133,7 @@ impl Hasher {
 fn is_hash_set<T: ?Sized>() -> bool {
     let name = type_name::<T>();
     // The compiler evaluates the first condition, so numbers need no search.
-    name.ends_with('>')
+    name.len() > "HashSet".len()
         && name
             .split_once('<')
             .is_some_and(|(outer, _)| outer.ends_with("HashSet"))
