@@ -9,17 +9,10 @@ macro_rules! pages {
 }
 
 pages! {
-    backup "backup",
     clients "clients",
-    configuration "configuration",
-    deployment "deployment",
-    discovery "discovery",
     events "events",
     groups "groups",
-    membership "membership",
     metrics "metrics",
-    monitoring "monitoring",
-    security "security",
     state_machine "state-machine",
     testing_a_service "testing-a-service",
     upgrading "upgrading",
