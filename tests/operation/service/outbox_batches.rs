@@ -33,7 +33,8 @@ async fn deliver_backlog(
     let commands = vec![Command::Emit; events];
     nodes[0].propose_batch(commands).await.unwrap();
     let calls = Calls::default();
-    for node in nodes.iter().cloned() {
+    for node in nodes {
+        let node = node.clone();
         let calls = calls.clone();
         let accepts = accepts.clone();
         tokio::spawn(async move {
