@@ -431,7 +431,7 @@ impl<E: Engine> Driver<E> {
                     may_have_conditions = true;
                 }
                 Feedback::Statistics(statistics) => {
-                    self.replica.set_many_keys(statistics.has_many_keys);
+                    self.replica.set_key_fill(statistics.key_fill);
                     self.metrics.applied(statistics);
                 }
                 Feedback::Announcement(announcement) => self.replica.set_announcement(announcement),

@@ -126,6 +126,17 @@ pub struct KeyEntry {
     pub response: Option<Bytes>,
 }
 
+/// The number of keys, relative to the limit of release 0.1.3.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyFill {
+    /// The limit is far away.
+    Low,
+    /// The commands that this replica has not applied yet may reach the limit.
+    Near,
+    /// The table has more keys, so the log has had a command with a limit of its own.
+    Above,
+}
+
 /// The idempotency keys of a replica.
 #[derive(Debug)]
 pub struct Keys {
@@ -239,10 +250,16 @@ impl AnyApplier {
         self.keys.queues.uses.len() as usize
     }
 
-    /// Returns whether the table is so full that commands need their own limit. The margin covers
-    /// the keys that this replica has not applied yet.
-    pub(super) const fn has_many_keys(&self) -> bool {
-        self.key_count() >= self.keys.limits.implied_keys_max as usize / 6 * 5
+    /// Returns how full the table is, relative to the limit of release 0.1.3.
+    pub(super) const fn key_fill(&self) -> KeyFill {
+        let implied = self.keys.limits.implied_keys_max as usize;
+        if self.key_count() > implied {
+            KeyFill::Above
+        } else if self.key_count() >= implied / 6 * 5 {
+            KeyFill::Near
+        } else {
+            KeyFill::Low
+        }
     }
 
     /// Returns the reason why this state machine cannot have idempotency keys, if there is one.

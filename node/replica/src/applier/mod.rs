@@ -42,7 +42,7 @@ use crate::applier::comparison::Comparison;
 use crate::applier::control::ControlState;
 use crate::applier::disk::DiskState;
 use crate::applier::executor::Executor;
-use crate::applier::keys::{KeyLimits, Keys};
+use crate::applier::keys::{KeyFill, KeyLimits, Keys};
 use crate::applier::late_entries::{LateEntries, LateRange};
 use crate::applier::machine::{AnyMachine, AnySnapshot};
 pub use crate::applier::point_in_time::PointInTime;
@@ -85,8 +85,8 @@ pub struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     timers_fired: u64,
     /// The number of sessions and their bytes when the statistics were last taken.
     reported_sessions: (usize, usize),
-    /// Whether there were many keys when the statistics were last taken.
-    reported_many_keys: bool,
+    /// The fill of the keys when the statistics were last taken.
+    reported_key_fill: KeyFill,
     skipped: Skipped,
     late: LateEntries,
     /// The position after the last applied command, or a later position.
@@ -182,7 +182,7 @@ impl<S: StateMachine> AnyApplier<S> {
             control: ControlState::default(),
             timers_fired: 0,
             reported_sessions: (0, 0),
-            reported_many_keys: false,
+            reported_key_fill: KeyFill::Low,
             skipped: Skipped::default(),
             late: LateEntries::default(),
             commands_end: ChangePosition::START,

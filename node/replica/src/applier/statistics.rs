@@ -3,6 +3,7 @@
 use std::mem;
 
 use crate::applier::AnyApplier;
+use crate::applier::keys::KeyFill;
 
 /// The size of the session table, and the events since the previous statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,8 +16,8 @@ pub struct Statistics {
     pub removals: Removals,
     /// Number of timer commands that were applied.
     pub timers_fired: u64,
-    /// Whether the idempotency keys are near or above the limit of release 0.1.3.
-    pub has_many_keys: bool,
+    /// The number of idempotency keys, relative to the limit of release 0.1.3.
+    pub key_fill: KeyFill,
 }
 
 /// The numbers of sessions that have ended without a request of their clients.
@@ -42,9 +43,9 @@ impl AnyApplier {
         let previous_size = mem::replace(&mut self.reported_sessions, size);
         let removals = mem::replace(&mut self.sessions.removals, Removals::NONE);
         let timers_fired = mem::take(&mut self.timers_fired);
-        let has_many_keys = self.has_many_keys();
-        let had_many_keys = mem::replace(&mut self.reported_many_keys, has_many_keys);
-        let has_changed = has_many_keys != had_many_keys
+        let key_fill = self.key_fill();
+        let previous_fill = mem::replace(&mut self.reported_key_fill, key_fill);
+        let has_changed = key_fill != previous_fill
             || size != previous_size
             || removals != Removals::NONE
             || timers_fired > 0;
@@ -53,7 +54,7 @@ impl AnyApplier {
             session_bytes: size.1,
             removals,
             timers_fired,
-            has_many_keys,
+            key_fill,
         })
     }
 }

@@ -8,7 +8,7 @@ pub use self::methods::{
 pub use crate::applier::comparison::{Marker, OnView, ReplyDigester, StateView};
 pub use crate::applier::disk::REPLACE_NODE;
 pub use crate::applier::initial_snapshot::{initial_version, write_initial_snapshot};
-pub use crate::applier::keys::{KEY_RETENTION, KeyEntry, KeyQueues, Keys, StoredKeys};
+pub use crate::applier::keys::{KEY_RETENTION, KeyEntry, KeyFill, KeyQueues, Keys, StoredKeys};
 pub use crate::applier::late_entries::LateRange;
 pub use crate::applier::machine::{AnyDatabase, AnyMachine};
 pub use crate::applier::restore_point::origins_of;

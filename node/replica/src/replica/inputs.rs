@@ -10,6 +10,7 @@ use quorate_consensus_api::{
     SnapshotMark, StopCause, StorageError, Time, WriteSeq,
 };
 
+use crate::applier::keys::KeyFill;
 use crate::cluster_version::ClusterVersion;
 use crate::context::outputs::{Action, Chunk, Load, LoadPurpose};
 use crate::context::{Activity, Serving};
@@ -65,11 +66,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     ) {
         if let RequestHeader::Keyed(_, keys_max) = &mut *header {
             let versions = &self.members.versions;
-            *keys_max = versions.key_limit(
-                self.requests.has_many_keys,
-                self.engine.membership(),
-                &self.cx,
-            );
+            *keys_max =
+                versions.key_limit(self.requests.key_fill, self.engine.membership(), &self.cx);
         }
         self.requests
             .proposals
@@ -199,9 +197,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.store_origin();
     }
 
-    /// Reports [`Statistics::has_many_keys`](crate::applier::statistics::Statistics::has_many_keys).
-    pub const fn set_many_keys(&mut self, has_many_keys: bool) {
-        self.requests.has_many_keys = has_many_keys;
+    /// Reports the fill of the idempotency keys, from the statistics of the applier.
+    pub const fn set_key_fill(&mut self, key_fill: KeyFill) {
+        self.requests.key_fill = key_fill;
     }
 
     /// Reports that an entry or a snapshot has the log time `time`.

@@ -19,6 +19,7 @@ use quorate_mutation::mutated;
 use self::forwarding::Forwarding;
 use self::proposals::{Proposals, TIMED_OUT};
 use self::reads::Reads;
+use crate::applier::keys::KeyFill;
 use crate::config::NodeConfig;
 use crate::context::Context;
 use crate::format::reserved_sessions::time_tick;
@@ -34,8 +35,8 @@ pub(crate) struct Requests<P, R> {
     pub(crate) proposals: Proposals<P>,
     pub(crate) reads: Reads<R>,
     pub(crate) forwarding: Forwarding,
-    /// Whether the idempotency keys are near or above the limit of release 0.1.3.
-    pub(crate) has_many_keys: bool,
+    /// The number of idempotency keys, relative to the limit of release 0.1.3.
+    pub(crate) key_fill: KeyFill,
     /// Uncommitted proposals below this generation can never commit, so they are retried.
     aborted: GenerationLimit,
     /// Uncommitted proposals below this generation have an unknown outcome.
@@ -84,7 +85,7 @@ impl<P, R> Requests<P, R> {
                 timing.election_timeout_min / 2,
             ),
             forwarding: Forwarding::default(),
-            has_many_keys: false,
+            key_fill: KeyFill::Low,
             aborted: GenerationLimit::default(),
             forgotten: GenerationLimit::default(),
         }

@@ -258,13 +258,8 @@ fn keys_beyond_their_ring_move_no_page_and_are_emptied_in_steps() {
         applier = open(disk.view(), SMALL).unwrap();
         let replies = apply(&mut applier, now, &keys);
         assert!(replies.iter().all(|reply| matches!(reply, Replayed(_))));
-        assert!(
-            applier
-                .erased_mut()
-                .take_statistics()
-                .unwrap()
-                .has_many_keys
-        );
+        let statistics = applier.erased_mut().take_statistics().unwrap();
+        assert_eq!(statistics.key_fill, KeyFill::Above);
         if count == 1280 {
             let beyond_large_ring =
                 apply_with_limit(&mut applier, now, Some(u32::MAX), &[(5000, 0)]);
