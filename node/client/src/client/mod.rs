@@ -55,9 +55,13 @@ use crate::recent_size::RecentSize;
 /// The error of an attempt without a reply.
 const UNANSWERED: Error = Error::outcome_unknown(NO_RESPONSE);
 
+/// A client limits its commands in flight so that they take this fraction of the attempt timeout.
+const LATENCY_DIVISOR: u32 = 10;
+
 /// A client of a cluster that replicates `S`. Cheap to clone; clones share their sessions and can
-/// be used concurrently. Up to 4,096 small commands are in flight, or 512 large commands, and further
-/// commands wait. The client opens a session for each 1,024 commands in flight.
+/// be used concurrently. Up to 4,096 commands are in flight, and further commands wait. The limit
+/// falls to 512 if commands or responses are large, or if the members respond slowly. The client
+/// opens a session for each 1,024 commands in flight.
 ///
 /// The client gives each command a sequence number and tries the members in order, starting with
 /// the last known leader. The replicas apply each sequence number once. A command that returns a
@@ -103,7 +107,8 @@ struct Shared {
     /// other commands share it.
     order: RwLock<()>,
     sessions: Sessions,
-    response_size: RecentSize,
+    /// The size with which the next command counts against the limit of `sessions`.
+    command_size: RecentSize,
     session_failure: Arc<SessionFailure>,
 }
 
@@ -305,7 +310,7 @@ impl Shared {
             written: AtomicU64::new(0),
             order: RwLock::new(()),
             sessions: Sessions::new(),
-            response_size: RecentSize::new(COUNTED_BYTES_MAX),
+            command_size: RecentSize::new(COUNTED_BYTES_MAX),
             session_failure: Arc::default(),
         }
     }
@@ -358,11 +363,12 @@ impl Shared {
     async fn execute(&self, command: Bytes) -> Result<(Index, Bytes), Error> {
         let mut attempts = self.attempts();
         let _turn = attempts.wait_for_turn(self.order.read()).await?;
-        let bytes = command.len() + self.response_size.bytes();
+        let bytes = command.len().max(self.command_size.bytes());
         let number = timeout(attempts.time_left(), self.sessions.next_sequence(bytes))
             .await
             .map_err(|_| attempts.timeout_error())?;
         let session = number.session();
+        let waited = attempts.elapsed();
         loop {
             let id = match session.id() {
                 Some(id) => id,
@@ -380,7 +386,11 @@ impl Shared {
                     }
                 }
                 Ok((index, SessionAnswer::Answered(response))) => {
-                    self.response_size.record(response.len());
+                    let latency = attempts.elapsed().saturating_sub(waited);
+                    let target = self.config.attempt_timeout / LATENCY_DIVISOR;
+                    let bytes = command.len() + response.len();
+                    self.command_size
+                        .record(bytes.max(number.bytes_for_latency(latency, target)));
                     return Ok((index, response));
                 }
                 Ok(_) => {

@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use quorate_consensus_api::SessionId;
 use quorate_lock::lock;
@@ -20,6 +21,8 @@ const PERMIT_BYTES: usize = 1 << 10;
 /// The size in bytes from which a command and its response take no further permits. A client can
 /// therefore have 512 commands of any size in flight.
 pub(crate) const COUNTED_BYTES_MAX: usize = 8 * PERMIT_BYTES;
+/// The bytes that all permits stand for.
+const CAPACITY_BYTES: usize = SESSIONS_MAX * WINDOW * PERMIT_BYTES;
 
 /// The sessions of a client, shared by the commands in flight.
 #[derive(Debug)]
@@ -46,6 +49,8 @@ pub(crate) struct SequenceGuard<'a> {
     pub(crate) sequence: u64,
     /// The position of the number's session and window.
     position: usize,
+    /// Number of commands in all windows at the allocation, including this command.
+    in_flight: usize,
     sessions: &'a Sessions,
 }
 
@@ -77,6 +82,7 @@ impl Sessions {
         SequenceGuard {
             sequence,
             position,
+            in_flight: windows.iter().map(|window| window.commands.len()).sum(),
             sessions: self,
         }
     }
@@ -102,6 +108,17 @@ impl SequenceGuard<'_> {
     /// Returns the session in which the number must be used.
     pub(crate) const fn session(&self) -> &Session {
         &self.sessions.all[self.position]
+    }
+
+    /// Returns the size with which later commands must count to end within `target`, if this command
+    /// has ended after `latency`. Latency grows with the commands in flight if the member is
+    /// saturated, or serves few requests of a connection, as release 0.1.3 does.
+    pub(crate) fn bytes_for_latency(&self, latency: Duration, target: Duration) -> usize {
+        // A client may always have this number in flight.
+        let in_flight = self.in_flight.max(CAPACITY_BYTES / COUNTED_BYTES_MAX);
+        let share = (CAPACITY_BYTES / in_flight) as u128;
+        let bytes = share * latency.as_nanos() / target.as_nanos().max(1);
+        bytes.min(COUNTED_BYTES_MAX as u128) as usize
     }
 
     /// Returns the number below which all commands of the session are finished or abandoned, so that

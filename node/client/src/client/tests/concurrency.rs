@@ -1,5 +1,6 @@
 //! Tests of the number of commands that a client has in flight.
 
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -9,9 +10,12 @@ const CALLERS: usize = 5000;
 /// The window of a session on the replicas.
 const WINDOW: u64 = 1024;
 
-/// An endpoint that responds after [`ROUND_TRIP`], and checks the sequence numbers.
+/// An endpoint that responds after `latency`, and checks the sequence numbers.
 struct Distant {
     response: Bytes,
+    latency: Duration,
+    /// Has a permit for each request that may run at the same time.
+    slots: Semaphore,
     state: std::sync::Mutex<DistantState>,
 }
 
@@ -25,6 +29,15 @@ struct DistantState {
 }
 
 impl Distant {
+    fn new(response_bytes: usize) -> Self {
+        Self {
+            response: vec![0; response_bytes].into(),
+            latency: ROUND_TRIP,
+            slots: Semaphore::new(CALLERS),
+            state: std::sync::Mutex::default(),
+        }
+    }
+
     fn receive(&self, op: SessionOp) -> SessionAnswer {
         let mut state = self.state.lock().unwrap();
         state.in_flight += 1;
@@ -61,7 +74,8 @@ impl Endpoint for Distant {
             panic!("{request:?}");
         };
         let answer = self.receive(op);
-        sleep(ROUND_TRIP).await;
+        let _slot = self.slots.acquire().await.unwrap();
+        sleep(self.latency).await;
         self.state.lock().unwrap().in_flight -= 1;
         Ok(Reply::Session(Index(2), answer))
     }
@@ -71,17 +85,14 @@ impl Endpoint for Distant {
     }
 }
 
-/// Lets each caller execute three commands with responses of `bytes`, and closes the client. Returns
-/// the highest number of requests in flight, and the number of sessions.
-async fn run(callers: usize, bytes: usize) -> (usize, u32) {
-    let member = Arc::new(Distant {
-        response: vec![0; bytes].into(),
-        state: std::sync::Mutex::default(),
-    });
+/// Lets each caller execute four commands, and closes the client. Returns the highest number of
+/// requests in flight, and the number of sessions. Fails if a command is sent twice.
+async fn run(callers: usize, member: Distant) -> (usize, u32) {
+    let member = Arc::new(member);
     let endpoint: Arc<dyn Endpoint> = member.clone();
     let client = Client::<Sum>::with_config([(NodeId(1), endpoint)], ClientConfig::default());
     let call = |shared: Arc<Shared>| async move {
-        for _ in 0..3 {
+        for _ in 0..4 {
             shared.execute(Bytes::new()).await.unwrap();
         }
     };
@@ -95,15 +106,27 @@ async fn run(callers: usize, bytes: usize) -> (usize, u32) {
 
 #[tokio::test(start_paused = true)]
 async fn small_commands_fill_four_sessions() {
-    assert_eq!(run(CALLERS, 100).await, (4096, 4));
+    assert_eq!(run(CALLERS, Distant::new(100)).await, (4096, 4));
 }
 
 #[tokio::test(start_paused = true)]
 async fn large_responses_limit_commands_in_flight() {
-    assert_eq!(run(CALLERS, 100_000).await, (512, 1));
+    assert_eq!(run(CALLERS, Distant::new(100_000)).await, (512, 1));
+}
+
+/// With 4,096 commands in flight, an attempt would take 8 s, and time out.
+#[tokio::test(start_paused = true)]
+async fn slow_member_that_serves_128_requests_gets_no_retry() {
+    let member = Distant {
+        latency: Duration::from_millis(250),
+        slots: Semaphore::new(128),
+        ..Distant::new(100)
+    };
+    let (in_flight_max, _) = run(CALLERS, member).await;
+    assert!(in_flight_max <= 1024, "{in_flight_max}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn few_callers_share_one_session() {
-    assert_eq!(run(100, 100).await, (100, 1));
+    assert_eq!(run(100, Distant::new(100)).await, (100, 1));
 }
