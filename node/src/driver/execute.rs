@@ -1,6 +1,6 @@
 //! Executes the replica's outputs: log writes, frames, state machine work and responses to clients.
 
-use quorate_consensus_api::{Engine, Lane, LogReader, LogStorage, SendError, Time};
+use quorate_consensus_api::{Engine, LogReader, LogStorage, SendError, Time};
 use quorate_replica::Action;
 use quorate_replica::internal::{FRAME_OVERHEAD_BYTES, Stage};
 
@@ -179,8 +179,8 @@ impl<E: Engine> Driver<E> {
                 self.metrics.dropped();
                 if error == SendError::TooLarge && frame.forwards.is_none() {
                     self.replica.frame_too_large(now, frame.to, bytes);
-                } else if error == SendError::Full && lane == Lane::Bulk {
-                    self.replica.bulk_lane_full(frame.to);
+                } else if error == SendError::Full && frame.is_chunk {
+                    self.replica.chunk_refused(frame.to);
                 } else {
                     self.replica.not_sent(now, frame.to, frame.forwards, error);
                 }

@@ -1,6 +1,6 @@
 //! Passes frames between the replicas and the simulated network.
 
-use quorate_consensus_api::{Engine, Lane, SendError, TransportEvent};
+use quorate_consensus_api::{Engine, SendError, TransportEvent};
 use quorate_node::low_level::OutgoingFrame;
 
 use super::run::Checked;
@@ -27,7 +27,10 @@ impl<E: Engine> Simulation<E> {
                 Route::Lane(frame.lane)
             };
             let OutgoingFrame {
-                to, lane, frame, ..
+                to,
+                frame,
+                is_chunk,
+                ..
             } = frame;
             self.report.trace = mix(self.report.trace, frame.len() as u64 ^ to.0 << 32);
             let outgoing = Outgoing {
@@ -47,8 +50,8 @@ impl<E: Engine> Simulation<E> {
                 .as_mut()
                 .filter(|_| sent == Err(DropCause::QueueFull))
             {
-                if lane == Lane::Bulk {
-                    running.replica.bulk_lane_full(to);
+                if is_chunk {
+                    running.replica.chunk_refused(to);
                 } else {
                     running.replica.not_sent(local, to, None, SendError::Full);
                 }

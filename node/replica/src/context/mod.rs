@@ -237,6 +237,7 @@ impl Context {
             frame,
             forwards,
             uses_large_path: false,
+            is_chunk: matches!(message, PeerMessage::Chunk { .. }),
         }
     }
 

@@ -88,6 +88,8 @@ pub struct OutgoingFrame {
     pub forwards: Option<u64>,
     /// Whether to pass the frame to [`send_large`](quorate_consensus_api::Transport::send_large).
     pub uses_large_path: bool,
+    /// Whether the frame has a chunk of a snapshot.
+    pub is_chunk: bool,
 }
 
 /// Work for the state machine.

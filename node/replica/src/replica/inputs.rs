@@ -291,9 +291,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
     }
 
-    /// Reports that the transport has refused a frame of the bulk lane for `to`, because its queue
-    /// is full. Call it instead of [`not_sent`](Self::not_sent).
-    pub fn bulk_lane_full(&mut self, to: NodeId) {
+    /// Reports that the transport has refused a snapshot chunk for `to`, because its queue is full.
+    /// Call it instead of [`not_sent`](Self::not_sent).
+    pub fn chunk_refused(&mut self, to: NodeId) {
         self.transfers.sending.record_refused(to);
     }
 

@@ -303,6 +303,29 @@ mod tests {
     use crate::context::tests::context;
 
     #[test]
+    fn other_frame_of_bulk_lane_is_no_chunk() {
+        let mut cx = context(1);
+        let mark = SnapshotMark {
+            index: Index(9),
+            generation: Generation::ZERO,
+            membership: Membership::default(),
+        };
+        let chunk = PeerMessage::Chunk {
+            mark,
+            total: 1,
+            offset: 0,
+        };
+        cx.send(NodeId(2), chunk);
+        cx.send(NodeId(2), PeerMessage::Outcomes);
+        assert!(
+            cx.frames
+                .iter()
+                .map(|frame| frame.is_chunk)
+                .eq([true, false])
+        );
+    }
+
+    #[test]
     fn chunk_before_cluster_id_is_durable_waits() {
         let mut cx = context(1);
         let from = NodeId(2);

@@ -46,6 +46,7 @@ impl Sender {
             },
             forwards,
             uses_large_path: false,
+            is_chunk: false,
         };
         self.paths
             .route(self.now, &self.config, frame, &mut self.out);
