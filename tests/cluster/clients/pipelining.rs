@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use quorate::client::ClientCredentials;
 use quorate::config::{ApplyOn, ClientConfig, ClientListenerConfig, NodeConfig};
 use quorate::machine::{Index, Payload};
@@ -75,7 +76,7 @@ async fn client_has_4096_commands_in_flight_on_node() {
     }
 
     DECODED.store(0, SeqCst);
-    Add(1).into_bytes().unwrap();
+    Add(1).encode(&mut BytesMut::new()).unwrap();
     assert_eq!(DECODED.load(SeqCst), 0, "the client's encoding counts too");
     let (release, released) = mpsc::channel::<()>();
     let blocking = node.read_at(ReadLevel::AtLeast(Index::ZERO), move |_| released.recv());
