@@ -233,17 +233,6 @@ fn frames_per_write<E: Engine>(config: HostConfig, gap: Duration) -> u64 {
 }
 
 fn sparse_writes_cause_few_heartbeats<E: Engine>() {
-    for gap in [150, 220, 280, 330, 500, 900, 2000].map(Duration::from_millis) {
-        // TABLE
-        println!(
-            "{} {gap:?} {:?}",
-            E::NAME,
-            [2, 3, 10].map(|n| frames_per_write::<E>(
-                HostConfig::default().quiesce_after_heartbeats(n),
-                gap
-            ))
-        ); // TABLE
-    } // TABLE
     let frames = frames_per_write::<E>(HostConfig::default(), 9 * HEARTBEAT);
     assert!(frames <= 28, "{frames} frames");
 }
