@@ -30,7 +30,7 @@ use crate::mutation::mutated;
 use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::shard::factory::Factory;
-use crate::upgrade::{self, stop_if_outdated};
+use crate::upgrade::{self, stop_if_incompatible};
 
 /// A function that applies the user's options to a group before the group starts.
 pub(crate) type Configure<M, D, E> =
@@ -330,7 +330,7 @@ impl ReplicaManager {
             .shards
             .start(node, group, &start, has_log, allowed_version)
             .await
-            .inspect_err(|cause| stop_if_outdated(&self.context, &self.host, group, cause))
+            .inspect_err(|cause| stop_if_incompatible(&self.context, &self.host, group, cause))
             .map_err(|cause| cause.to_string())?;
         self.context.replicas_mut().insert(group, replica);
         if start == Start::Detached {

@@ -30,6 +30,7 @@ use crate::shard::request::{Reply, once_bytes, step_bytes};
 use crate::shard::transfer::{Progress, ShardStep};
 use crate::slow_replicas::{SlowReplicas, Target};
 use crate::timer::{cancel_on, sleep};
+use crate::type_check::TypeCheck;
 
 /// The first backoff between two attempts. It doubles, up to a quarter of `probe_timeout`.
 const BACKOFF_MIN: Duration = Duration::from_millis(2);
@@ -51,6 +52,7 @@ pub(crate) struct Router {
     /// Leader hints from other hosts, for groups without a local replica.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
     slow: SlowReplicas,
+    pub(crate) types: TypeCheck,
     /// Locked while a map is fetched, so that concurrent requests cause one fetch. The value counts
     /// the fetches.
     fetching: tokio::sync::Mutex<usize>,
@@ -59,6 +61,7 @@ pub(crate) struct Router {
 impl Router {
     pub(crate) fn new(context: Arc<HostContext>) -> Self {
         Self {
+            types: TypeCheck::new(context.partition_type.client_schema()),
             context,
             leaders: Mutex::default(),
             slow: SlowReplicas::default(),
@@ -345,6 +348,10 @@ impl Router {
                     .map_err(FailedAttempt::without_response)?;
                 incarnation
             };
+            // Only steps keep their order, which a check would upset. They have types of this crate.
+            if order == Order::Any && !self.types.has_passed(host, to) {
+                Box::pin(self.check_types(host, to, group, deadline)).await?;
+            }
             let response = if is_command {
                 let kind = Kind::Command { group, to };
                 rpc.call_with(order, host, kind, bytes.clone(), deadline)

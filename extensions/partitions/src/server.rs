@@ -34,6 +34,7 @@ use crate::rpc::dedup::ReceivedCommands;
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
 use crate::shard::request::{encoded, is_keyed, is_once};
+use crate::type_check::ReadSchema;
 use crate::upgrade::{FindGroupBelow, RunningVersion};
 use crate::upload::{BeginUpload, ConvertUpload, WriteUpload};
 
@@ -234,6 +235,7 @@ impl Server {
             BeginUpload::ID => self.start::<BeginUpload>(call, body),
             WriteUpload::ID => self.start::<WriteUpload>(call, body),
             ConvertUpload::ID => self.start::<ConvertUpload>(call, body),
+            ReadSchema::ID => self.start::<ReadSchema>(call, body),
             _ => {
                 let reason = format!(
                     "host {} does not know procedure {id}; upgrade it",

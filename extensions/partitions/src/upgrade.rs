@@ -136,12 +136,12 @@ async fn program_version(context: &HostContext) -> Result<u32, Error> {
     program.get().copied().ok_or(Error::Stopped)
 }
 
-/// Stops `host` if its program is too old for a group in which it votes. `cause` has stopped its
-/// replica of `group`, or has kept that replica from starting.
+/// Stops `host` if its program is too old for a group in which it votes, or has changed a type of
+/// that group. `cause` has stopped its replica of `group`, or has kept that replica from starting.
 ///
 /// A replica that is still joining stops alone. Without `manual_finalize`, a move may bring a group
 /// that is upgraded already, while the host's other groups still need the host.
-pub(crate) fn stop_if_outdated(
+pub(crate) fn stop_if_incompatible(
     context: &HostContext,
     host: &Host<(), ()>,
     group: GroupId,
@@ -149,7 +149,8 @@ pub(crate) fn stop_if_outdated(
 ) {
     let map = context.latest.get();
     if let StopCause::Incompatible(cause) = cause
-        && let Incompatibility::OldStateMachine { .. } = **cause
+        && let Incompatibility::OldStateMachine { .. } | Incompatibility::ChangedType { .. } =
+            **cause
         && map
             .placement(group)
             .is_some_and(|it| it.is_settled_on(context.id))
@@ -241,7 +242,7 @@ fn check_program(context: &HostContext, host: &Host<(), ()>, recorded: u32) {
     }
     for replica in context.all_replicas() {
         if let Some(cause) = replica.status().stopped {
-            stop_if_outdated(context, host, replica.group(), &cause);
+            stop_if_incompatible(context, host, replica.group(), &cause);
         }
     }
 }

@@ -8,6 +8,7 @@ mod actors;
 mod backups;
 mod balancing;
 mod bugs;
+mod changed_types;
 mod copies;
 mod disasters;
 mod events;

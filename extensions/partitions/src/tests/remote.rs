@@ -22,13 +22,13 @@ use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use super::actors::all_keys;
-use super::table::{Append, INTERNAL, Lookup, Rows, Table};
+use super::changed_types::{RETYPED, Signed};
+use super::table::{Append, INTERNAL, Lookup, Table};
 use crate::admin::protocol::{AdminRequest, RestoreStep};
 use crate::remote::protocol::{Operation, Request, Response};
 use crate::shard::once::RequestId;
 use crate::{
-    Error, Key, KeyRange, Map, Partition, Partitions, PartitionsAdmin, RemoteConfig,
-    RemotePartitions, Span,
+    Error, Key, KeyRange, Map, Partitions, PartitionsAdmin, RemoteConfig, RemotePartitions, Span,
 };
 
 /// A timeout that does not expire even on a slow machine.
@@ -627,83 +627,12 @@ async fn recovered_map_keeps_client_addresses_and_running_clients() {
     );
 }
 
-/// A table whose response is signed, unlike that of [`Table`].
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Signed(Table);
-
-impl quorate::StateMachine for Signed {
-    type Command = Append;
-    type Response = isize;
-
-    fn apply(&mut self, at: quorate::ApplyContext, append: Append) -> isize {
-        self.0.apply(at, append).cast_signed()
-    }
-
-    fn machine_version(&self) -> u32 {
-        self.0.machine_version()
-    }
-
-    quorate::snapshot_with_serde!();
-}
-
-impl quorate::Queryable for Signed {
-    type Query = Lookup;
-    type Answer = Rows;
-
-    fn query(&self, lookup: Lookup) -> Rows {
-        self.0.query(lookup)
-    }
-}
-
-impl Partition for Signed {
-    fn keys(append: &Append) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
-        Table::keys(append)
-    }
-
-    fn query_keys(lookup: &Lookup) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
-        Table::query_keys(lookup)
-    }
-
-    fn split_off(&mut self, at: &[u8]) -> Self {
-        Self(self.0.split_off(at))
-    }
-}
-
-const RETYPED: &str = "responses: it was `u64`, and is now `i64`";
-
 #[tokio::test(flavor = "multi_thread")]
 async fn client_with_changed_type_is_refused() {
     let cluster = ListeningHosts::start(ClientAccess::default()).await;
     let builder = RemotePartitions::<Signed>::builder("table", [cluster.address(1)]);
     let config = RemoteConfig::default().request_timeout(LONG);
     assert_refused(builder.config(config).connect().await.map(drop), RETYPED);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn partition_stores_schema_of_its_state_machine() {
-    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts_on_files();
-    let host = setup.start_host(1);
-    let partitions = Partitions::<Table>::open(&host)
-        .hosts([1])
-        .by_range(["i"])
-        .start()
-        .unwrap();
-    partitions.ready().await.unwrap();
-    assert_eq!(partitions.propose(Append(vec!["a".into()], 2)).await, Ok(0));
-    let replica = partitions.context().replica(Map::FIRST_GROUP).unwrap();
-    WAIT.until("an agreement", async || {
-        replica.upgrade().agreed == replica.upgrade().own
-    })
-    .await;
-    drop(replica);
-    partitions.shutdown().await;
-    host.shutdown().await;
-
-    let host = setup.start_host(1);
-    let started = host.group(Map::FIRST_GROUP, [1], Signed::default()).start();
-    let error = started.map(drop).unwrap_err().to_string();
-    assert!(error.contains(RETYPED), "{error}");
-    host.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
