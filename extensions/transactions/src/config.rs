@@ -8,6 +8,10 @@ use quorate_options::options;
 use crate::protocol::Limits;
 use crate::time::millis;
 
+/// Memory that the default of `host_data_bytes_max` leaves for the program, the cache of the log,
+/// and requests in flight.
+const RESERVED_BYTES: u64 = 128 << 20;
+
 options! {
     /// The options of a [`Table`](crate::Table). Use the same values on all hosts. Only
     /// `host_retention_bytes_max` and `host_data_bytes_max` may differ.
@@ -64,7 +68,9 @@ options! {
         host_retention_bytes_max: u64 = [512 MiB] in [1 KiB ..],
         /// Bytes of current and held versions in all replicas on this host, above which its
         /// partitions reject writes that add data. Such a write fails with
-        /// [`Error::Full`](crate::Error::Full). `None` means no limit.
+        /// [`Error::Full`](crate::Error::Full). `None` selects half of the memory that the
+        /// process's memory limit leaves after `host_retention_bytes_max` and 128 MiB, and at least
+        /// an eighth of that limit. On systems other than Linux, `None` means no limit.
         host_data_bytes_max: Option<u64> = [None] in [1 KiB ..],
         /// Seed that replaces the system's random numbers, for simulators. No two tables may ever
         /// use the same seed, not even after a restart.
@@ -95,6 +101,16 @@ impl TableConfig {
             return Err(OptionError::new("outcome_retention", problem));
         }
         Ok(())
+    }
+
+    /// Derives `host_data_bytes_max` from the memory limit, unless the option is set or the limit is
+    /// unknown. The other half of the memory is for the copy of a range during a split.
+    pub(crate) fn within_memory(mut self, memory_bytes: Option<u64>) -> Self {
+        let reserved_bytes = self.host_retention_bytes_max.saturating_add(RESERVED_BYTES);
+        let derived =
+            memory_bytes.map(|bytes| (bytes.saturating_sub(reserved_bytes) / 2).max(bytes / 8));
+        self.host_data_bytes_max = self.host_data_bytes_max.or(derived);
+        self
     }
 
     /// Returns the time after which a history hold or an alarm ends unless it is renewed. It covers

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use quorate_consensus_api::{Clock, GroupId, Payload, StartError, Time};
+use quorate_memory::memory_limit_bytes;
 use quorate_partitions::{KeyRange, Partitions, Span};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -80,6 +81,7 @@ impl Table {
         config: TableConfig,
     ) -> Result<Self, StartError> {
         let clock = partitions.clock();
+        let config = config.within_memory(memory_limit_bytes());
         Self::start(Box::new(Router::new(partitions)), clock, config)
     }
 

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
+use ::quorate_tests::ClusterSetup;
+use quorate::Raft;
 use quorate_consensus_api::{NodeId, Raw};
-use quorate_partitions::KeyRange;
+use quorate_memory::memory_limit_bytes;
+use quorate_partitions::{KeyRange, Partitions};
 
 use super::clients::{KEYS, key};
 use super::scripted::{SECOND, world};
 use super::world::{Backend, Scenario, World};
-use crate::{Error, Table};
+use crate::{Error, Table, TableConfig};
 
 fn put(world: &mut World, key: [u8; 1], bytes: usize) -> Result<(), Error> {
     world.on(1, async move |app| {
@@ -44,6 +47,32 @@ pub(super) fn history_and_outcomes_stay_within_host_budget_after_splits() {
         );
     }
     assert!((BUDGET / 2..=BUDGET).contains(&highest), "{highest}");
+}
+
+#[test]
+fn data_limit_follows_memory_limit_unless_it_is_set() {
+    let limit = |config: TableConfig, memory_bytes: Option<u64>| {
+        config.within_memory(memory_bytes).host_data_bytes_max
+    };
+    for (memory_mib, data_mib) in [(512, 64), (1024, 192), (16_384, 7872)] {
+        assert_eq!(
+            limit(TableConfig::default(), Some(memory_mib << 20)),
+            Some(data_mib << 20)
+        );
+    }
+    assert_eq!(limit(TableConfig::default(), None), None);
+    let unlimited = TableConfig::default().host_data_bytes_max(Some(u64::MAX));
+    assert_eq!(limit(unlimited, Some(1 << 30)), Some(u64::MAX));
+}
+
+#[tokio::test]
+async fn table_with_default_options_has_data_limit() {
+    let setup = ClusterSetup::<Raft>::new("table", [1]).for_hosts();
+    let host = setup.start_host(1);
+    let partitions = Partitions::open(&host).hosts([1]).by_hash(1).start();
+    let table = Table::new(partitions.unwrap()).unwrap();
+    let limit = table.coordinator().config().host_data_bytes_max;
+    assert_eq!(limit.is_some(), memory_limit_bytes().is_some());
 }
 
 #[test]
