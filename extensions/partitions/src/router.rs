@@ -348,7 +348,7 @@ impl Router {
                     .map_err(FailedAttempt::without_response)?;
                 incarnation
             };
-            // Only steps keep their order, which a check would upset. They have types of this crate.
+            // A check would upset the order of steps, which need none of the service's types.
             if order == Order::Any && !self.types.has_passed(host, to) {
                 Box::pin(self.check_types(host, to, group, deadline)).await?;
             }

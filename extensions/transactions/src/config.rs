@@ -103,8 +103,8 @@ impl TableConfig {
         Ok(())
     }
 
-    /// Derives `host_data_bytes_max` from the memory limit, unless the option is set or the limit is
-    /// unknown. The other half of the memory is for the copy of a range during a split.
+    /// Derives `host_data_bytes_max` from the memory limit, unless the option is set or the limit
+    /// is unknown. The other half of the memory is for the copy of a range during a split.
     pub(crate) fn within_memory(mut self, memory_bytes: Option<u64>) -> Self {
         let reserved_bytes = self.host_retention_bytes_max.saturating_add(RESERVED_BYTES);
         let derived =
