@@ -157,9 +157,11 @@ pub(crate) async fn undo_within_moving_history_needs_few_snapshots<E: Engine>() 
             states.push(add(&node, round.cast_unsigned()).await);
             node.propose_noop(vec![0; 4 << 10].into()).await.unwrap();
             node.take_snapshot().await.unwrap();
-            if round == 8 {
+            // A node that stops at once may not have measured its log, and then compacts nothing.
+            if let 4 | 8 = round {
+                let (compacted, _) = &states[usize::from(round == 8)];
                 eventually("the compaction", async || {
-                    node.changes(states[1].0).next().await.is_err()
+                    node.changes(*compacted).next().await.is_err()
                 })
                 .await;
             }
