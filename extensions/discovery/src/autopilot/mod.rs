@@ -52,6 +52,17 @@ pub(crate) struct ObservedMember {
     pub(crate) is_caught_up: bool,
 }
 
+impl ObservedMember {
+    /// Returns the member's address. Right after a bootstrap, the membership has no addresses yet.
+    fn known_address(&self) -> &str {
+        if self.address.is_empty() {
+            &self.dialled
+        } else {
+            &self.address
+        }
+    }
+}
+
 /// A membership change that the autopilot makes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum MembershipStep {
@@ -378,7 +389,7 @@ impl Autopilot {
         let member_at_address = self
             .members
             .iter()
-            .find(|member| member.address == *address);
+            .find(|member| member.known_address() == address);
         let requested_node = request.node.map(NodeId);
         // In order: a known member; a retry by a machine that was added but has never run; a member
         // that has lost its data; an address that belongs to another member; a removed machine that
@@ -422,15 +433,14 @@ impl Autopilot {
         self.admit_after(step, reason)
     }
 
-    /// Returns the members' addresses for a machine that joins, which accepts no other peers. Right
-    /// after a bootstrap, the membership has no addresses yet.
+    /// Returns the members' addresses for a machine that joins, which accepts no other peers.
     pub(crate) fn addresses(&self) -> Vec<(u64, String)> {
         let with_address = |member: &ObservedMember| {
             let gossiped = self.machines_of(member.node).filter(|it| it.is_alive());
-            let mut known = [&member.address, &member.dialled]
+            let mut known = [member.known_address()]
                 .into_iter()
-                .chain(gossiped.map(|it| &it.address));
-            Some((member.node.0, known.find(|it| !it.is_empty())?.clone()))
+                .chain(gossiped.map(|it| it.address.as_str()));
+            Some((member.node.0, known.find(|it| !it.is_empty())?.to_owned()))
         };
         self.members.iter().filter_map(with_address).collect()
     }
@@ -438,7 +448,7 @@ impl Autopilot {
     /// Gives the node ID of `lost` to an empty machine at its address. That changes no vote: the
     /// members refuse the new store until they have demoted and readmitted the node.
     fn readmit(&self, lost: &ObservedMember) -> Admission {
-        let ObservedMember { node, address, .. } = lost;
+        let (node, address) = (&lost.node, lost.known_address());
         // The member may have moved, and its address may have been reused.
         if lost.is_connected || self.machines_of(*node).any(Machine::is_alive) {
             return Admission::Wait(format!(

@@ -248,6 +248,13 @@ fn empty_machine_takes_id_of_member_only_once_that_is_silent() {
     assert_eq!(admit(&[3], Some(BACKOFF)), Admission::Member(NodeId(3)));
     assert!(matches!(admit(&[3], None), Admission::Wait(_)));
     assert!(matches!(admit(&[], Some(BACKOFF)), Admission::Wait(_)));
+
+    // The cluster has failed before its membership recorded the addresses.
+    let mut members = members(&[3]);
+    members[2].address.clear();
+    let machines = [machine(3, 9, Some(BACKOFF))];
+    let admission = observed(Duration::ZERO, POLICY, &members, &machines).admit(&request);
+    assert_eq!(admission, Admission::Member(NodeId(3)));
 }
 
 #[test]
