@@ -6,7 +6,7 @@
 //! The *deliverer* is the member that currently delivers the events. It reaches them through an
 //! [`OutboxSource`], so a single group and a partition share it.
 //!
-//! It works in *rounds*. A round reads some events and passes them to the receiver in batches. It
+//! In each round, it reads some events and passes them to the receiver in batches. It
 //! acknowledges the previous round meanwhile, so the receiver does not wait for a commit.
 
 use std::collections::VecDeque;
@@ -271,7 +271,7 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     /// # }
     /// # #[tokio::main]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let [node] = quorate::local::cluster(Mails::default)?;
+    /// let [node] = quorate::local::cluster_on::<quorate::Raft, _, 1>(Mails::default)?;
     /// node.propose_batch(["a", "b", "c"].map(|mail| Command::Send(mail.into()))).await?;
     ///
     /// let (sender, mut receiver) = tokio::sync::mpsc::channel(1);

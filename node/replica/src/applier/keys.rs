@@ -27,7 +27,7 @@ use crate::applier::keys::paged_queue::{PAGE_BYTES, PagedQueue};
 pub use crate::applier::keys::records::StoredKeys;
 use crate::applier::keys::use_queue::{KeyUse, UNCACHED_LEN, UseQueue};
 use crate::applier::{AnyApplier, OpenTransaction};
-use crate::format::request_header::{IMPLIED_KEYS_MAX, KeyHeader};
+use crate::format::request_header::{IMPLIED_KEYS_MAX, KeyFill, KeyHeader};
 use crate::reply::KeyedReply;
 
 /// The log time for which a key is remembered after its command was applied.
@@ -124,17 +124,6 @@ pub struct KeyEntry {
     pub time: LogTime,
     /// The response, if it is cached.
     pub response: Option<Bytes>,
-}
-
-/// The number of keys, relative to the limit of release 0.1.3.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum KeyFill {
-    /// The limit is far away.
-    Low,
-    /// The commands that this replica has not applied yet may reach the limit.
-    Near,
-    /// The table has more keys, so the log has had a command with a limit of its own.
-    Above,
 }
 
 /// The idempotency keys of a replica.

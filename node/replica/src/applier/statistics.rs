@@ -3,7 +3,7 @@
 use std::mem;
 
 use crate::applier::AnyApplier;
-use crate::applier::keys::KeyFill;
+use crate::format::request_header::KeyFill;
 
 /// The size of the session table, and the events since the previous statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

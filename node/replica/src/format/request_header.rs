@@ -25,6 +25,17 @@ pub(crate) const IMPLIED_KEYS_MAX: u32 = 1_200_000;
 
 const _: () = assert!(SessionOp::BYTES_MAX <= RequestHeader::BYTES_MAX);
 
+/// The number of keys, relative to the limit of release 0.1.3.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyFill {
+    /// The limit is far away.
+    Low,
+    /// The commands that this replica has not applied yet may reach the limit.
+    Near,
+    /// The table has more keys, so the log has had a command with a limit of its own.
+    Above,
+}
+
 /// The hash that stands for an idempotency key.
 pub(crate) type KeyHash = [u8; 16];
 /// The hash of a *fingerprint*, which tells a retry from another command with the same key.

@@ -8,7 +8,7 @@ pub use self::methods::{
 pub use crate::applier::comparison::{Marker, OnView, ReplyDigester, StateView};
 pub use crate::applier::disk::REPLACE_NODE;
 pub use crate::applier::initial_snapshot::{initial_version, write_initial_snapshot};
-pub use crate::applier::keys::{KEY_RETENTION, KeyEntry, KeyFill, KeyQueues, Keys, StoredKeys};
+pub use crate::applier::keys::{KEY_RETENTION, KeyEntry, KeyQueues, Keys, StoredKeys};
 pub use crate::applier::late_entries::LateRange;
 pub use crate::applier::machine::{AnyDatabase, AnyMachine};
 pub use crate::applier::restore_point::origins_of;
@@ -35,7 +35,7 @@ pub use crate::context::warnings::Warnings;
 pub use crate::control_entry::{Announcement, PendingTimer};
 pub use crate::format::agreement::is_agreement;
 pub use crate::format::hard_state::INCOMPLETE as INCOMPLETE_HARD_STATE;
-pub use crate::format::request_header::{KeyHeader, RequestHeader};
+pub use crate::format::request_header::{KeyFill, KeyHeader, RequestHeader};
 pub use crate::format::reserved_sessions::{InternalRequest, NOOP_SESSION, TIMER_SESSION};
 pub use crate::format::snapshot_header::SnapshotHeader;
 pub use crate::format::unique_session::{SessionIdKind, UNIQUE_SESSION};

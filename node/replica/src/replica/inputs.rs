@@ -10,12 +10,11 @@ use quorate_consensus_api::{
     SnapshotMark, StopCause, StorageError, Time, WriteSeq,
 };
 
-use crate::applier::keys::KeyFill;
 use crate::cluster_version::ClusterVersion;
 use crate::context::outputs::{Action, Chunk, Load, LoadPurpose};
 use crate::context::{Activity, Serving};
 use crate::control_entry::{Announcement, PendingTimer};
-use crate::format::request_header::RequestHeader;
+use crate::format::request_header::{KeyFill, RequestHeader};
 use crate::format::reserved_sessions::InternalRequest;
 use crate::health::Health;
 use crate::health::MemberReport;

@@ -3,9 +3,8 @@
 
 use quorate_consensus_api::Membership;
 
-use crate::applier::keys::KeyFill;
 use crate::context::Context;
-use crate::format::request_header::IMPLIED_KEYS_MAX;
+use crate::format::request_header::{IMPLIED_KEYS_MAX, KeyFill};
 use crate::members::versions::{VersionReport, Versions};
 use crate::origin::age::ClusterAge;
 
