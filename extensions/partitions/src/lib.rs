@@ -12,7 +12,7 @@
 //! | `map` | The state machine of group 0: the keys and hosts of each group, and the splits and moves in progress. |
 //! | `shard` | The state machine of a partition. It wraps the user's state machine, and records in its own log which keys it serves. |
 //! | `router`, `server`, `rpc` | Routing of a request to a replica, with at-most-once execution of commands. |
-//! | `type_check` | Comparing the types of two hosts, before one routes a request to the other. |
+//! | `type_check`, `read_schema` | Comparing the types of two hosts, before one routes a request to the other. |
 //! | `remote` | Clients in other processes, and their service on the client port. |
 //! | `directories` | The databases of partitions on disk. |
 //! | `export`, `import` | The image of a partition, for backups. |
@@ -85,6 +85,7 @@ mod origins;
 mod partition;
 mod partitioned_outbox;
 mod planner;
+mod read_schema;
 mod reconciler;
 mod recovery;
 mod remote;

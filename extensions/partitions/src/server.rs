@@ -24,6 +24,7 @@ use crate::map::Map;
 use crate::mutation::mutated;
 use crate::origins::ReadNumbers;
 use crate::planner::procedures::{ChooseSplitKey, IsImpaired, TakeLeadership};
+use crate::read_schema::ReadSchema;
 use crate::reconciler::readmission::LostLogs;
 use crate::recovery::procedures::{BootstrapMap, CopyKeys, DescribeReplicas, FindResponding};
 use crate::report::sample::Sample;
@@ -34,7 +35,6 @@ use crate::rpc::dedup::ReceivedCommands;
 use crate::rpc::message::{CallId, Head, Incarnation, Kind};
 use crate::rpc::procedure::Procedure;
 use crate::shard::request::{encoded, is_keyed, is_once};
-use crate::type_check::ReadSchema;
 use crate::upgrade::{FindGroupBelow, RunningVersion};
 use crate::upload::{BeginUpload, ConvertUpload, WriteUpload};
 
