@@ -82,8 +82,9 @@ impl<const LEN_MAX: u16> HistoryIndex<LEN_MAX> {
             let aligned = Revision(next.0 - next.0 % u64::from(LEN_MAX));
             let start = previous.map_or(compacted, |segment| segment.end);
             let start = start.max(compacted).max(aligned);
-            let Some(segment) = self.sort(history, start) else {
-                // Fewer than `LEN_MAX` revisions are left.
+            let segment = Self::lags_far(history, next).then(|| self.sort(history, start));
+            let Some(segment) = segment.flatten() else {
+                // At most `LEN_MAX` revisions are left.
                 let mut visited = 0;
                 let rest = history.since(next).inspect(|_| visited += 1);
                 batch.extend(rest.filter(|(_, events)| events.touches(range)));
@@ -99,12 +100,19 @@ impl<const LEN_MAX: u16> HistoryIndex<LEN_MAX> {
         batch
     }
 
-    /// Sorts the segment that starts at `first`. Returns `None` if the history has not reached the
-    /// next multiple of `LEN_MAX` revisions.
+    /// Returns whether the events from the revision `first` on exceed a segment.
+    fn lags_far(history: &History, first: Revision) -> bool {
+        let mut count = 0;
+        history.since(first).any(|(_, events)| {
+            count += events.len();
+            count > LEN_MAX.into()
+        })
+    }
+
+    /// Sorts the segment that starts at `first`. Returns `None` if the history ends within it.
     fn sort(&self, history: &History, first: Revision) -> Option<Segment> {
         let len_max = u64::from(LEN_MAX);
         let aligned = Revision((first.0 - first.0 % len_max).saturating_add(len_max));
-        history.since(aligned).next()?;
         let following = self.0.get_next(&first).map(|(following, _)| *following);
         let end_min = following.map_or(aligned, |following| following.min(aligned));
         let mut keys = Vec::new();

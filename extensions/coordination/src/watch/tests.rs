@@ -285,6 +285,22 @@ fn lagging_watches_sort_history_once_and_then_visit_few_events() {
 }
 
 #[test]
+fn history_of_few_large_transactions_is_sorted() {
+    let mut store = Store::default();
+    for first in (0..5000).step_by(100) {
+        let puts = (first..first + 100).map(|number: u32| Put::new(number.to_string(), ""));
+        let puts = puts.fold(Transaction::new(), Transaction::then);
+        apply(&mut store, 1, Command::Transaction(puts));
+    }
+    let mut index = HistoryIndex::<2048>::default();
+    let (history, range) = (store.contents().history(), KeyRange::key("4999"));
+    for sorted in [2, 0] {
+        let batch = index.read(history, Revision::ZERO, &range, Revision::FIRST);
+        assert_eq!((batch.sorted.len(), batch.found.len()), (sorted, 1));
+    }
+}
+
+#[test]
 fn segments_are_shared_until_they_are_compacted() {
     let mut store = Store::default();
     for _ in 0..20 {
