@@ -294,9 +294,16 @@ fn history_of_few_large_transactions_is_sorted() {
     }
     let mut index = HistoryIndex::<2048>::default();
     let (history, range) = (store.contents().history(), KeyRange::key("4999"));
-    for sorted in [2, 0] {
-        let batch = index.read(history, Revision::ZERO, &range, Revision::FIRST);
-        assert_eq!((batch.sorted.len(), batch.found.len()), (sorted, 1));
+    for expected_sorted in [2, 0] {
+        let (mut sorted, mut found) = (0, 0);
+        let mut next = Some(Revision::FIRST);
+        while let Some(first) = next {
+            let batch = index.read(history, Revision::ZERO, &range, first);
+            sorted += batch.sorted.len();
+            found += batch.found.len();
+            next = batch.next;
+        }
+        assert_eq!((sorted, found), (expected_sorted, 1));
     }
 }
 
