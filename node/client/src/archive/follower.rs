@@ -425,6 +425,8 @@ impl<'a> Follower<'a> {
         };
         let is_due = self.tail.is_none() || self.base.as_ref().is_none_or(is_outdated);
         if is_due && self.is_in_contact && now >= self.base_retry_at {
+            // Without a tail, no read updates the members.
+            self.members.update();
             let member = self.members.member(self.base_failures as usize);
             let directory = self.directory.clone();
             let after = self.written.index;

@@ -277,7 +277,7 @@ impl Members {
 
     /// Adds the members that the tracker has reached, and drops those that were removed or have
     /// moved. An unavailable member stays, because it may have an entry that the others lack.
-    fn update(&mut self) {
+    pub(super) fn update(&mut self) {
         let view = self.tracker.view();
         let (Some(membership), Some(reporting)) = (&view.membership, &self.reporting) else {
             return;
