@@ -34,8 +34,9 @@ pub(crate) async fn writes_across_several_polls_share_an_entry<E: Engine>() {
 
 /// Returns the number of entries that `callers` tasks need for `writes` writes each.
 async fn entries_of_callers<E: Engine>(callers: usize, writes: usize) -> usize {
-    let setup = ClusterSetup::<E>::new("batching", [1]).on_files();
-    let node = setup.start_node(1, Sum(0));
+    let setup = ClusterSetup::<E>::new("batching", 1..=3);
+    let nodes = [1, 2, 3].map(|id| setup.start_node(id, Sum(0)));
+    let node = &nodes[0];
     node.propose(0).await.unwrap();
     let mut tasks = JoinSet::new();
     for _ in 0..callers {
@@ -49,7 +50,7 @@ async fn entries_of_callers<E: Engine>(callers: usize, writes: usize) -> usize {
         });
     }
     let entries = BTreeSet::from_iter(tasks.join_all().await.concat());
-    node.shutdown().await;
+    quorate_tests::stop(nodes).await;
     entries.len()
 }
 
